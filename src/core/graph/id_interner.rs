@@ -20,8 +20,6 @@ const IDS_PER_CHUNK: usize = 256;
 const FIRST_ROW: usize = 16;
 /// As many rows as 2³² ids need.
 const ROWS: usize = 21;
-/// Approximate overhead of a text: the allocator's, and the reference counter.
-const TEXT_OVERHEAD: usize = 24;
 
 type IdChunk = Box<[OnceLock<ObjectId>]>;
 
@@ -169,7 +167,7 @@ impl Ids {
         self.texts.put(number, id.clone());
         self.slots.insert((hash >> 32 << 32) | u64::from(next));
         self.count = next;
-        self.text_bytes += id.as_str().len() + TEXT_OVERHEAD;
+        self.text_bytes += id.heap_bytes();
         Ok(number)
     }
 

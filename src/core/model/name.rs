@@ -3,12 +3,15 @@
 //! A new name follows the grammar of the authzed.api.v1 wire protocol, so that whatever SpiceDB accepts is accepted
 //! here. A name from a disk or from another node was accepted before, by the grammar of its language. It is only
 //! checked for what the store relies on: no name is empty, is longer than its kind may be, or contains a NUL byte.
+//!
+//! A short name lies in the value itself. Apply copies, hashes and compares each name of an entry several times, and would miss
+//! the cache for most of them.
 
 use std::borrow::Borrow;
 use std::cell::RefCell;
 use std::fmt;
-use std::sync::Arc;
 
+use ecow::EcoString;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -49,7 +52,7 @@ macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $check:path, $check_kept:path, $text:path) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Arc<str>);
+        pub struct $name(EcoString);
 
         impl $name {
             /// Parses and validates `text`.
@@ -108,7 +111,7 @@ macro_rules! name_type {
 
         impl From<$name> for String {
             fn from(name: $name) -> Self {
-                name.0.as_ref().to_owned()
+                name.0.as_str().to_owned()
             }
         }
 
@@ -152,56 +155,56 @@ name_type!(
     CaveatName,
     check_caveat_name,
     check_caveat_name,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The name of a relationship counter. At most 64 bytes.
     CounterName,
     check_counter_name,
     check_counter_name,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The id of an object, or `*` for every object of a type where a subject may be a wildcard. At most 1024 bytes.
     ObjectId,
     check_object_id,
     check_kept_id,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// A client's name for one write, so that the write can be sent again and takes effect once. At most 128 bytes.
     IdempotencyKey,
     check_idempotency_key,
     check_idempotency_key,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The name of a region or a zone. At most 63 bytes.
     PlaceName,
     check_place_name,
     check_place_name,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The name of an enforcement point. At most 63 bytes.
     PointName,
     check_point_name,
     check_point_name,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The name of a store. At most 63 bytes.
     StoreName,
     check_store_name,
     check_store_name,
-    Arc::from
+    EcoString::from
 );
 name_type!(
     /// The name of a source of relationships. At most 63 bytes.
     SourceName,
     check_source_name,
     check_source_name,
-    Arc::from
+    EcoString::from
 );
 
 macro_rules! in_languages {
@@ -241,7 +244,15 @@ impl ObjectId {
     /// The wildcard id.
     #[must_use]
     pub fn wildcard() -> Self {
-        Self(Arc::from(Self::WILDCARD))
+        Self(EcoString::from(Self::WILDCARD))
+    }
+
+    /// The memory that it takes beside its own size: none if it is short.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        // Approximately what the allocator and the reference counter add.
+        const OVERHEAD: usize = 24;
+        if self.0.len() <= EcoString::INLINE_LIMIT { 0 } else { self.0.len() + OVERHEAD }
     }
 
     /// Whether this is the wildcard.
@@ -258,7 +269,7 @@ impl StoreName {
     /// The name of the default store.
     #[must_use]
     pub fn of_default() -> Self {
-        Self(Arc::from(Self::DEFAULT))
+        Self(EcoString::from(Self::DEFAULT))
     }
 }
 
@@ -393,14 +404,17 @@ const CACHE_SLOTS: usize = 32;
 const MAX_REUSES: u32 = 1_000;
 
 /// The last text with some sum, and how often it may still be given out.
-type CacheSlot = Option<(Arc<str>, u32)>;
+type CacheSlot = Option<(EcoString, u32)>;
 
 thread_local! {
     static RECENT: RefCell<[CacheSlot; CACHE_SLOTS]> = const { RefCell::new([const { None }; CACHE_SLOTS]) };
 }
 
 /// The text, in the memory of an equal one if this thread met one lately.
-pub(super) fn shared(text: &str) -> Arc<str> {
+pub(super) fn shared(text: &str) -> EcoString {
+    if text.len() <= EcoString::INLINE_LIMIT {
+        return EcoString::from(text);
+    }
     let bytes = text.as_bytes();
     let ends = bytes.first().zip(bytes.last()).map_or(0, |(first, last)| usize::from(*first) * 5 + usize::from(*last));
     let place = (ends + bytes.len() * 3) % CACHE_SLOTS;
@@ -409,17 +423,17 @@ pub(super) fn shared(text: &str) -> Arc<str> {
         match place {
             Some((known, uses)) if **known == *text && *uses > 0 => {
                 *uses -= 1;
-                Arc::clone(known)
+                known.clone()
             }
             _ => {
-                let new: Arc<str> = Arc::from(text);
-                *place = Some((Arc::clone(&new), MAX_REUSES));
+                let new = EcoString::from(text);
+                *place = Some((new.clone(), MAX_REUSES));
                 new
             }
         }
     };
     // A thread that ends has none any more.
-    RECENT.try_with(find).unwrap_or_else(|_| Arc::from(text))
+    RECENT.try_with(find).unwrap_or_else(|_| EcoString::from(text))
 }
 
 #[cfg(test)]
@@ -551,11 +565,11 @@ mod tests {
 
     #[test]
     fn equal_texts_share_their_memory_for_a_while() {
-        let first = shared("document");
-        let others: Vec<_> = (0..MAX_REUSES).map(|_| shared("document")).collect();
-        assert!(others.iter().all(|other| Arc::ptr_eq(&first, other)));
-        let later = shared("document");
-        assert!(!Arc::ptr_eq(&first, &later) && later == first);
+        let first = shared("tenant/document_of_a_team");
+        let others: Vec<_> = (0..MAX_REUSES).map(|_| shared("tenant/document_of_a_team")).collect();
+        assert!(others.iter().all(|other| first.as_ptr() == other.as_ptr()));
+        let later = shared("tenant/document_of_a_team");
+        assert!(first.as_ptr() != later.as_ptr() && later == first);
     }
 
     #[test]
@@ -563,7 +577,7 @@ mod tests {
         for round in 0..3 {
             for length in 0..6 {
                 for letter in 'a'..='z' {
-                    let text = format!("{letter}{}{letter}", "x".repeat(length));
+                    let text = format!("{letter}{}{letter}", "x".repeat(EcoString::INLINE_LIMIT + length));
                     assert_eq!(&*shared(&text), text, "{round}");
                 }
             }
