@@ -82,6 +82,7 @@ impl GraphWriter {
             None => ((applied, applied), 0),
         };
         self.published = true;
+        self.next.flush();
         self.graph.publish(between, count, self.next.clone());
     }
 

@@ -32,8 +32,9 @@ use super::{
 pub struct RocksBatch<'a> {
     generation: Arc<DatabaseInstance>,
     batch: WriteBatch,
-    /// Keys and values for the tuples by subject. They are sorted before they are written: the engine then finds the
-    /// place of each near that of the one before. Those by resource mostly arrive in order.
+    /// Keys and values of the tuples in both orders. They are sorted before they are written: the engine then finds the
+    /// place of each near that of the one before.
+    by_resource: Vec<(Vec<u8>, Vec<u8>)>,
     by_subject: Vec<(Vec<u8>, Vec<u8>)>,
     /// Tuples read and written so far. Looked up, never iterated: the map's order cannot leak into the state.
     tuples: HashMap<StoreId, HashMap<TupleKey, Option<LiveVersion>>>,
@@ -66,6 +67,7 @@ impl<'a> RocksBatch<'a> {
         Self {
             generation,
             batch,
+            by_resource: Vec::new(),
             by_subject: Vec::new(),
             tuples,
             schemas,
@@ -92,8 +94,7 @@ impl<'a> RocksBatch<'a> {
     ) -> Result<(), StoreError> {
         self.order.note(at);
         let value = values::encode_version(what, time)?;
-        let by_resource = self.generation.handle(Family::TuplesByResource);
-        self.batch.put_cf(by_resource, keys::tuple_key(store, ScanOrder::ByResource, key, at), &value);
+        self.by_resource.push((keys::tuple_key(store, ScanOrder::ByResource, key, at), value.clone()));
         self.by_subject.push((keys::tuple_key(store, ScanOrder::BySubject, key, at), value));
         let tuples = self.tuples.entry(store).or_default();
         let known = tuples.get_mut(key);
@@ -397,11 +398,15 @@ impl StateBatch for RocksBatch<'_> {
 
     fn commit(mut self, applied: Revision) -> Result<(), StoreError> {
         let retained = self.order.finish(applied);
-        // A stable sort: of two writes to one key, the later one counts.
-        self.by_subject.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let by_subject = self.generation.handle(Family::TuplesBySubject);
-        for (key, value) in &self.by_subject {
-            self.batch.put_cf(by_subject, key, value);
+        for (family, mut versions) in
+            [(Family::TuplesByResource, self.by_resource), (Family::TuplesBySubject, self.by_subject)]
+        {
+            // A stable sort: of two writes to one key, the later one counts.
+            versions.sort_by(|(a, _), (b, _)| a.cmp(b));
+            let family = self.generation.handle(family);
+            for (key, value) in &versions {
+                self.batch.put_cf(family, key, value);
+            }
         }
         let meta = self.generation.handle(Family::Meta);
         self.batch.put_cf(meta, MetaRecord::AppliedRevision.key(), values::encode_revision(applied));
