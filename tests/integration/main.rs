@@ -32,6 +32,7 @@ mod expiration;
 mod files;
 mod first_steps;
 mod floors;
+mod flow_control;
 mod forwarding;
 mod gateway;
 mod group_commit;

@@ -17,6 +17,7 @@ mod overload;
 mod storage_tests;
 
 mod expiration;
+mod flow_control;
 mod forward;
 #[cfg(test)]
 mod fuzz;

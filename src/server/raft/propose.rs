@@ -25,6 +25,7 @@ use crate::telemetry::part_of_trace;
 use super::apply::ClusterSettings;
 use super::codec::RECORD_BYTES;
 use super::expiration::ClusterClock;
+use super::flow_control::{FlowControl, bulk_tuples};
 use super::forward::{Forwarder, removed};
 use super::leader::LeaderWatch;
 use super::network::{Peers, Rejection};
@@ -57,6 +58,7 @@ pub struct Proposer {
     capacity: u32,
     /// The lateness of proposals made here, for this node or for others.
     backlog: Arc<OverloadDetector>,
+    flow: Arc<FlowControl>,
     /// Whether proposals are held back.
     paused: watch::Sender<bool>,
     settings: watch::Receiver<Arc<ClusterSettings>>,
@@ -103,6 +105,7 @@ impl Proposer {
         Self {
             raft,
             forwarder: Arc::new(Forwarder::new(Arc::clone(&peers))),
+            flow: FlowControl::new(Arc::clone(&peers), leader.clone()),
             peers,
             leader,
             clock,
@@ -125,16 +128,25 @@ impl Proposer {
         let permit = match self.room() {
             Ok(permit) => permit,
             Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
-            Err(NoRoom::Paused) => {
-                let mut paused = self.paused.subscribe();
-                // The leader after the pause is looked up then, here or on the node that forwarded the proposal.
-                let _ = tokio::time::timeout(HELD_BACK, paused.wait_for(|paused| !paused)).await;
-                return Attempt::Rejected(Rejection::NotLeader { leader: None });
-            }
+            Err(NoRoom::Paused) => return self.held_back().await,
         };
         let (backlog, proposed) = (Arc::clone(&self.backlog), monotonic());
         if backlog.stands(self.in_flight(), proposed) {
             return Attempt::GivenUp(ProposeError::Overloaded);
+        }
+        let mut reserved = None;
+        if let Some(tuples) = bulk_tuples(&body) {
+            // A pause waits for the permit.
+            let mut paused = self.paused.subscribe();
+            reserved = tokio::select! {
+                biased;
+                _ = paused.wait_for(|paused| *paused) => None,
+                admitted = self.flow.admit(tuples) => Some(admitted),
+            };
+            if reserved.is_none() {
+                drop(permit);
+                return self.held_back().await;
+            }
         }
         #[cfg(feature = "mutants")]
         let key = body.keyed().map(|(_, request)| request.key.clone());
@@ -145,7 +157,7 @@ impl Proposer {
             return Attempt::Applied(Applied { repeated: true, ..first });
         }
         let command = Command::new(op_id, self.clock.stamp(), body);
-        let raft = self.raft.clone();
+        let (raft, flow) = (self.raft.clone(), Arc::clone(&self.flow));
         // Until it is on a majority of disks, and applied here.
         let span = part_of_trace!("commit", quorate.index = field::Empty);
         let of_task = span.clone();
@@ -155,6 +167,7 @@ impl Proposer {
             drop(permit);
             if let Ok(response) = &written {
                 backlog.through(proposed, monotonic());
+                flow.applied_here(reserved, &response.data);
                 span.record("quorate.index", response.data.revision.index());
             }
             written
@@ -181,6 +194,14 @@ impl Proposer {
             // still commit.
             Err(error) => Attempt::GivenUp(ProposeError::Unknown(error.to_string())),
         }
+    }
+
+    /// The answer to a proposal during a pause.
+    async fn held_back(&self) -> Attempt {
+        let mut paused = self.paused.subscribe();
+        // The leader after the pause is looked up then, here or on the node that forwarded the proposal.
+        let _ = tokio::time::timeout(HELD_BACK, paused.wait_for(|paused| !paused)).await;
+        Attempt::Rejected(Rejection::NotLeader { leader: None })
     }
 
     /// The answer to a command that needs a higher feature level than the cluster has; `None` for any other.

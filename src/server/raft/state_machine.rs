@@ -321,7 +321,7 @@ pub(super) fn tuples_of(entry: &Entry) -> usize {
 }
 
 /// How many tuples a command names, if it works on no others; `None` if it works on scanned tuples.
-fn named_tuples(body: &CommandBody) -> Option<usize> {
+pub(super) fn named_tuples(body: &CommandBody) -> Option<usize> {
     match body {
         CommandBody::WriteTuples(write) => {
             let named = write.preconditions.iter().all(|condition| names_one(&condition.filter));

@@ -29,6 +29,7 @@ pub use connections::{AwaitedRevisions, PointConnection, SharedDeliveryState};
 use leases::LeaderLeases;
 pub(super) use leases::PointRequest;
 pub use leases::{PointState, RenewalResult};
+pub(super) use nodes::ask_if_applied;
 pub use registration::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
 pub use wait::Enforcement;
 

@@ -14,7 +14,8 @@ use super::{Enforcement, EnforcementPoints};
 use crate::clock::monotonic;
 use crate::model::{Revision, StoreId};
 use crate::raft::codec;
-use crate::raft::network::{MessageKind, Rpc};
+use crate::raft::leader::LeaderWatch;
+use crate::raft::network::{MessageKind, Peers, Rpc};
 
 /// How long a node waits for the entry before it says that it lacks it.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -61,16 +62,21 @@ impl EnforcementPoints {
 
     /// Returns once `member` has said that it has applied the entry at `at`.
     async fn applied_by(&self, member: u64, at: Revision) {
-        loop {
-            if let Some(address) = self.leader.address_of(member) {
-                let asked = codec::encode(&PointRequest::Applied { at, patience: PATIENCE });
-                let reply =
-                    self.peers.call(Rpc::Points, &address.peer, member, MessageKind::Points, asked, PATIENCE * 2);
-                if reply.await.is_ok_and(|reply| codec::decode(&reply) == Ok(true)) {
-                    return;
-                }
-            }
+        while ask_if_applied(&self.peers, &self.leader, member, at).await != Some(true) {
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
+}
+
+/// Whether `member` applies the entry at `at` within [`PATIENCE`]; `None` if it does not answer.
+pub(in crate::raft) async fn ask_if_applied(
+    peers: &Peers,
+    leader: &LeaderWatch,
+    member: u64,
+    at: Revision,
+) -> Option<bool> {
+    let address = leader.address_of(member)?;
+    let asked = codec::encode(&PointRequest::Applied { at, patience: PATIENCE });
+    let reply = peers.call(Rpc::Points, &address.peer, member, MessageKind::Points, asked, PATIENCE * 2).await;
+    codec::decode(&reply.ok()?).ok()
 }
