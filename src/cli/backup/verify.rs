@@ -69,6 +69,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
 /// Verifies a backup. Skips the hashes of objects in `known`, which were checked before.
 fn verify(repository: &Repository, manifest: &Manifest, known: &mut BTreeSet<[u8; 32]>) -> Result<Inspection, Failure> {
     let bar = progress(Some(manifest.bytes()));
+    bar.set_message("comparing files with their hashes");
     for file in &manifest.files {
         if !known.contains(&file.blake3) {
             repository.check(file)?;
@@ -81,7 +82,14 @@ fn verify(repository: &Repository, manifest: &Manifest, known: &mut BTreeSet<[u8
     for file in &manifest.files {
         repository.link(file, &folder)?;
     }
-    let inspected = inspect_backup(&folder).map_err(|error| Failure::new(error.to_string()));
+    let bar = progress(Some(1));
+    bar.set_message("reading all records");
+    let advance = |read, all| {
+        bar.set_length(all);
+        bar.set_position(read);
+    };
+    let inspected = inspect_backup(&folder, &advance).map_err(|error| Failure::new(error.to_string()));
+    bar.finish_and_clear();
     repository.clear_temporary()?;
     let (found, inspection) = inspected?;
     if found != manifest.backed_up || inspection.oldest != manifest.oldest {

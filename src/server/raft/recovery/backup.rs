@@ -91,8 +91,8 @@ impl BackupState {
 }
 
 /// Reads the files in `dir` completely, and returns their description.
-pub fn inspect_backup(dir: &Path) -> Result<(BackupInfo, Inspection), RestoreError> {
-    let inspection = inspect_checkpoint(dir)?;
+pub fn inspect_backup(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<(BackupInfo, Inspection), RestoreError> {
+    let inspection = inspect_checkpoint(dir, progress)?;
     let (backed_up, _) = BackupInfo::of(inspection.applied.as_deref(), inspection.identity.as_deref())?;
     if backed_up.revision != inspection.revision {
         let what = format!("its log ends at {}, but its data at {}", backed_up.revision, inspection.revision);

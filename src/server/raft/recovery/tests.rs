@@ -176,7 +176,7 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
         state.checkpoint(&files).unwrap();
     };
     checkpoint();
-    let (said, inspection) = inspect_backup(&files).unwrap();
+    let (said, inspection) = inspect_backup(&files, &|_, _| ()).unwrap();
     assert_eq!((said.lineage, said.revision, said.term), (OLD.lineage, Revision::new(10), 4));
     assert_eq!((said.chain, inspection.relationships), (old.chain, 0));
     std::fs::remove_dir_all(&files).unwrap();

@@ -1,9 +1,10 @@
 //! Verification of a checkpoint without installing it: every record must be valid, and both orders of the tuples must
 //! hold the same.
 
+use std::cell::Cell;
 use std::path::Path;
 
-use rocksdb::{Cache, ReadOptions};
+use rocksdb::{Cache, ReadOptions, properties};
 
 use crate::model::Revision;
 
@@ -16,6 +17,8 @@ use super::{expiration_index, key_values, openfga_models, schema_releases, store
 
 /// Memory for the block cache; small, because each block is read only once.
 const CACHE_BYTES: usize = 8 << 20;
+/// Progress is reported whenever this much was read.
+const REPORT_BYTES: usize = 256 << 10;
 
 /// The content of a verified checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,44 +49,44 @@ struct Totals {
 }
 
 /// Reads and verifies the whole checkpoint in `dir`, whose files must be unchanged. Leaves the engine's log for humans
-/// in the folder.
-pub fn inspect_checkpoint(dir: &Path) -> Result<Inspection, StoreError> {
+/// in the folder. `progress` gets the number of records that were read, and the estimated number of all.
+pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Inspection, StoreError> {
     let db = open_read_only(dir, &StoreOptions::default(), &Cache::new_lru_cache(CACHE_BYTES))?;
-    let retained = read_retained(&db)?;
-    let totals = tuples(&db, ScanOrder::ByResource)?;
-    if totals != tuples(&db, ScanOrder::BySubject)? {
+    let (retained, scan) = (read_retained(&db)?, Scan::new(&db, progress)?);
+    let totals = tuples(&scan, ScanOrder::ByResource)?;
+    if totals != tuples(&scan, ScanOrder::BySubject)? {
         let what = "the relationships by resource and by subject are not the same".to_owned();
         return Err(StoreError::Corrupt { place: "tuples", what });
     }
     let mut schemas = 0;
-    walk(&db, Family::Schemas, &mut |key, value| {
+    scan.walk(Family::Schemas, &mut |key, value| {
         schemas += 1;
         keys::decode_version_key("schemas", key)?;
         values::decode_schema(value).map(drop)
     })?;
-    walk(&db, Family::Counters, &mut |key, value| {
+    scan.walk(Family::Counters, &mut |key, value| {
         keys::decode_version_key("counters", key)?;
         codec::decode_counters(value).map(drop)
     })?;
-    walk(&db, Family::Changelog, &mut |key, value| {
+    scan.walk(Family::Changelog, &mut |key, value| {
         keys::decode_change_key(key)?;
         codec::decode_change(value).map(drop)
     })?;
-    walk(&db, Family::Meta, &mut |key, value| match expiration_index::is_entry(key) {
+    scan.walk(Family::Meta, &mut |key, value| match expiration_index::is_entry(key) {
         true => expiration_index::decode_entry(key).map(drop),
         false => store_catalog::check(key, value)
             .and(schema_releases::check(key, value))
             .and(openfga_models::check(key, value)),
     })?;
     let (mut requests, mut places) = (0_u64, 0_u64);
-    walk(&db, Family::Requests, &mut |key, value| {
+    scan.walk(Family::Requests, &mut |key, value| {
         if key_values::is_entry(key) {
             return Ok(()); // Its owner validates it.
         }
         requests += 1;
         values::decode_request(value).map(drop)
     })?;
-    walk(&db, Family::RequestOrder, &mut |key, _| {
+    scan.walk(Family::RequestOrder, &mut |key, _| {
         places += 1;
         keys::decode_request_order_key(key).map(drop)
     })?;
@@ -102,9 +105,9 @@ pub fn inspect_checkpoint(dir: &Path) -> Result<Inspection, StoreError> {
     })
 }
 
-fn tuples(db: &Database, order: ScanOrder) -> Result<Totals, StoreError> {
+fn tuples(scan: &Scan<'_>, order: ScanOrder) -> Result<Totals, StoreError> {
     let (mut totals, mut newest) = (Totals::default(), Vec::new());
-    walk(db, Family::of_tuples(order), &mut |key, value| {
+    scan.walk(Family::of_tuples(order), &mut |key, value| {
         let (tuple, at) = keys::split_version(order, key)?;
         let names = keys::decode_names(order, tuple)?;
         names.to_key(order)?;
@@ -140,16 +143,48 @@ fn digest(tuple: &[u8], names: TupleNames<'_>, at: Revision, value: &[u8]) -> u1
 /// A callback for each key and its value.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError>;
 
-fn walk(db: &Database, family: Family, visit: Visit<'_>) -> Result<(), StoreError> {
-    let mut options = ReadOptions::default();
-    options.set_total_order_seek(true);
-    options.fill_cache(false);
-    options.set_verify_checksums(true);
-    let mut iterator = db.raw_iterator_cf_opt(handle(db, family), options);
-    iterator.seek_to_first();
-    while let Some((key, value)) = iterator.item() {
-        visit(key, value)?;
-        iterator.next();
+/// Reads whole families, and reports how far it is.
+struct Scan<'a> {
+    db: &'a Database,
+    /// The records that were read, and the estimated number of all.
+    read: Cell<u64>,
+    records: u64,
+    progress: &'a dyn Fn(u64, u64),
+}
+
+impl<'a> Scan<'a> {
+    fn new(db: &'a Database, progress: &'a dyn Fn(u64, u64)) -> Result<Self, StoreError> {
+        let mut records = 0;
+        for family in Family::ALL {
+            let estimate = db.property_int_value_cf(handle(db, family), properties::ESTIMATE_NUM_KEYS);
+            records += estimate.map_err(engine)?.unwrap_or(0);
+        }
+        Ok(Self { db, read: Cell::new(0), records, progress })
     }
-    iterator.status().map_err(engine)
+
+    fn walk(&self, family: Family, visit: Visit<'_>) -> Result<(), StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_total_order_seek(true);
+        options.fill_cache(false);
+        options.set_verify_checksums(true);
+        let mut iterator = self.db.raw_iterator_cf_opt(handle(self.db, family), options);
+        iterator.seek_to_first();
+        let mut bytes = 0;
+        while let Some((key, value)) = iterator.item() {
+            visit(key, value)?;
+            self.read.set(self.read.get() + 1);
+            bytes += key.len() + value.len();
+            if bytes >= REPORT_BYTES {
+                bytes = 0;
+                self.report();
+            }
+            iterator.next();
+        }
+        self.report();
+        iterator.status().map_err(engine)
+    }
+
+    fn report(&self) {
+        (self.progress)(self.read.get(), self.records.max(self.read.get()));
+    }
 }

@@ -189,7 +189,13 @@ fn an_inspection_reads_everything_and_compares_both_orders() {
     write_sample(&store, 50);
     let sent = tempfile::tempdir().unwrap();
     store.checkpoint(&sent.path().join("whole")).unwrap();
-    let found = inspect_checkpoint(&sent.path().join("whole")).unwrap();
+    let reports = std::cell::RefCell::new(Vec::new());
+    let found =
+        inspect_checkpoint(&sent.path().join("whole"), &|read, all| reports.borrow_mut().push((read, all))).unwrap();
+    let reports = reports.into_inner();
+    let ((first, all_at_first), (last, all_at_last)) = (reports[0], reports[reports.len() - 1]);
+    assert!(reports.is_sorted() && first == found.versions && all_at_first > 2 * first, "{reports:?}");
+    assert!(last > 2 * first && last <= all_at_last, "{reports:?}");
     let live = all(&*store.view(STORE, rev(50)).unwrap()).len() as u64;
     assert_eq!((found.revision, found.oldest), (rev(50), store.oldest()));
     assert!(found.relationships >= live && found.versions > found.relationships, "{found:?} and {live} in one store");
@@ -204,6 +210,6 @@ fn an_inspection_reads_everything_and_compares_both_orders() {
         generation.db().delete_cf(generation.handle(family), key).unwrap();
         let path = sent.path().join(family.name());
         store.checkpoint(&path).unwrap();
-        assert!(matches!(inspect_checkpoint(&path), Err(StoreError::Corrupt { .. })), "{family:?}");
+        assert!(matches!(inspect_checkpoint(&path, &|_, _| ()), Err(StoreError::Corrupt { .. })), "{family:?}");
     }
 }

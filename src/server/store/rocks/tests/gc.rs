@@ -513,7 +513,7 @@ fn the_time_of_a_write_outlives_its_history() {
     }
     let copy = dir.path().join("copy");
     store.checkpoint_after(None, &copy).unwrap();
-    assert_eq!(inspect_checkpoint(&copy).unwrap().relationships, 5, "both orders hold the same");
+    assert_eq!(inspect_checkpoint(&copy, &|_, _| ()).unwrap().relationships, 5, "both orders hold the same");
 }
 
 /// Steps and batches of the collector are small in tests, so the writes spread over several of each.
