@@ -51,3 +51,19 @@ async fn what_matches_is_counted_asked_about_and_deleted() {
         assert_eq!(run_at(&cluster, 0, wrong).await.code, Some(2), "{wrong:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_is_one_write_unless_steps_are_asked_for() {
+    let cluster = Cluster::form(1).await;
+    for (more, is_one_write) in [(&["--yes"][..], true), (&["--yes", "--in-steps"], false)] {
+        for part in 0..3 {
+            let viewers = (0..900).map(|n| touch(&format!("document:plan#viewer@user:u{part}-{n}")));
+            cluster.client(0).write(viewers).await.expect("a good write");
+        }
+        let before = cluster.status(0).await.applied_index;
+        let ran = run_at(&cluster, 0, &[&FILTER, more].concat()).await;
+        assert!(ran.code == Some(0) && ran.out.starts_with("2700 relationships deleted\n"), "{ran:?}");
+        let writes = cluster.status(0).await.applied_index - before;
+        assert_eq!(writes < 3, is_one_write, "{writes} entries");
+    }
+}

@@ -44,7 +44,8 @@ For a single relationship, the output says whether it existed. Several relations
 ones are ignored.
 
 With a filter, the command shows how many relationships match and asks before it deletes them; --yes deletes without \
-asking. More than 100,000 are deleted in several writes. If that is interrupted, repeat the command to delete the rest. \
+asking. Up to 100,000 are deleted in one write, which can hold up other requests for a second or two. More, or any number \
+with --in-steps, are deleted in small writes that hold up nobody. If that is interrupted, repeat the command to delete the rest. \
 The command prints the zookie of before, and how to take the deletion back.
 
 If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each \
@@ -82,6 +83,9 @@ pub(super) struct DeleteArgs {
     /// Delete all but the relationships that follow a source, and name these
     #[arg(long, conflicts_with = "idempotency_key")]
     skip_owned: bool,
+    /// Delete in many small writes, which hold up no other request, instead of all or nothing
+    #[arg(long, conflicts_with_all = ["relationships", "skip_owned"])]
+    in_steps: bool,
     #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
@@ -122,7 +126,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DeleteArgs) -> Result
         interrupt.asked().await;
         interrupt.exit()
     };
-    let deleted = delete((&cluster, &steps), filter, (&key, &written), asked_to_stop).await;
+    let (first, request) = if args.in_steps { (&steps, step_of(at_once(filter))) } else { (&cluster, at_once(filter)) };
+    let deleted = delete((first, &steps), request, (&key, &written), asked_to_stop).await;
     let deleted = deleted.map_err(|failure| match failure.reason() {
         Some("RELATION_OWNED") if !is_named => failure.hint("add --skip-owned to delete the others"),
         Some(_) | None => failure,
@@ -232,18 +237,26 @@ pub(super) struct DeleteResult {
     pub(super) cut_short: Option<Exit>,
 }
 
-/// Deletes all matching relationships: at once on `cluster`, or, if they are too many, in steps on `steps`. Each step
+/// The request that deletes all matches of `filter`, or none.
+pub(super) fn at_once(filter: RelationshipFilter) -> DeleteRelationshipsRequest {
+    DeleteRelationshipsRequest { relationship_filter: Some(filter), ..DeleteRelationshipsRequest::default() }
+}
+
+/// The first step of the same deletion.
+fn step_of(request: DeleteRelationshipsRequest) -> DeleteRelationshipsRequest {
+    DeleteRelationshipsRequest { optional_limit: STEP, optional_allow_partial_deletions: true, ..request }
+}
+
+/// Deletes all matching relationships: with `request` on `cluster`, or, if they are too many, in steps on `steps`. Each step
 /// begins where the previous one ended, and has its own key, so repeating it has no effect. After a request to stop,
 /// which `asked_to_stop` returns, ends with the current call and begins no further step. It does not wait long for the
 /// answer: the node may be silent.
 pub(super) async fn delete(
     (mut cluster, steps): (&Connection, &Connection),
-    filter: RelationshipFilter,
+    mut request: DeleteRelationshipsRequest,
     (key, written): (&WriteKey, &WrittenRange),
     asked_to_stop: impl Future<Output = Exit>,
 ) -> Result<DeleteResult, Failure> {
-    let mut request =
-        DeleteRelationshipsRequest { relationship_filter: Some(filter), ..DeleteRelationshipsRequest::default() };
     let mut asked_to_stop = pin!(asked_to_stop);
     let mut stopped = None;
     let (mut count, mut number) = (0, 0);
@@ -280,9 +293,7 @@ pub(super) async fn delete(
                 return Err(Failure::with_exit(by, "interrupted before any relationship was deleted")
                     .hint("repeat the command to delete them"));
             }
-            request.optional_limit = STEP;
-            request.optional_allow_partial_deletions = true;
-            (cluster, number) = (steps, number + 1);
+            (cluster, number, request) = (steps, number + 1, step_of(request));
             continue;
         }
         let answer = answer.map_err(|error| {
@@ -378,7 +389,8 @@ mod tests {
         let server = tokio::spawn(server);
         let cluster = Connection::new(&[endpoint], &TlsArgs::default(), None, DEFAULT_TIMEOUT).expect("valid");
         let (key, filter) = (WriteKey::random(), RelationshipFilter::default());
-        let deleted = delete((&cluster, &cluster), filter, (&key, &WrittenRange::of(&key)), asked_to_stop).await;
+        let deleted =
+            delete((&cluster, &cluster), at_once(filter), (&key, &WrittenRange::of(&key)), asked_to_stop).await;
         server.abort();
         let Err(failure) = deleted else { panic!("every call is refused") };
         (failure, node.calls.load(Ordering::SeqCst))
@@ -421,7 +433,7 @@ mod tests {
         };
         let deleted = tokio::select! {
             () = silent => unreachable!("it waits for ever"),
-            deleted = delete((&cluster, &cluster), RelationshipFilter::default(), (&key, &written), asked_to_stop) => deleted,
+            deleted = delete((&cluster, &cluster), at_once(RelationshipFilter::default()), (&key, &written), asked_to_stop) => deleted,
         };
         let Err(failure) = deleted else { panic!("nobody answers") };
         assert_eq!(failure.exit(), Exit::Terminated, "{failure:?}");

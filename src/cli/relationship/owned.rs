@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::delete::{SHOWN, TIMEOUT, conclude, confirm_deletion, delete, interrupted_wait};
+use super::delete::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, interrupted_wait};
 use super::undo::WrittenRange;
 use crate::cli::call_error::CallError;
 use crate::cli::connection::{Connection, ConnectionArgs};
@@ -134,7 +134,8 @@ pub(super) async fn delete_others(
             interrupt.asked().await;
             *stopped.insert(interrupt.exit())
         };
-        let deleted = delete((&cluster, &cluster), filter.clone(), (&WriteKey::random(), written), asked_to_stop).await;
+        let deleted =
+            delete((&cluster, &cluster), at_once(filter.clone()), (&WriteKey::random(), written), asked_to_stop).await;
         let deleted = deleted.inspect_err(|_| written.tell(connection, false));
         let deleted = deleted.map_err(|failure| match count {
             0 => failure,
