@@ -3,11 +3,12 @@
 //!
 //! Each table is compared from both sides, page by page: the rows of the cluster are looked for in the database, which
 //! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those that
-//! are missing. What seems to differ goes to the writer of the stream, which judges it again at its own position and
+//! are missing; those that the first side has met need no second look. What seems to differ goes to the writer of the stream, which judges it again at its own position and
 //! repairs it there: see [`StreamJournal`]. So no repair brings back what the stream has just taken away.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use quorate_wire::quorate::v1 as wire;
@@ -32,6 +33,8 @@ const PAGE_ROWS: usize = 2_000;
 const LINKED_PAGE_ROWS: usize = 1_000;
 /// The most keys that the cluster takes in one call.
 const KEYS_PER_CALL: usize = 1_000;
+/// The most keys of a table that are remembered from the first side, eight bytes each. The cluster is asked for the others.
+const KNOWN_KEYS: usize = 4 << 20;
 /// The rows of one side that are read in a second: a million rows take less than ten minutes.
 const ROWS_PER_SECOND: u32 = 5_000;
 /// The least time between the beginnings of two passes.
@@ -80,8 +83,33 @@ pub(super) struct RowComparison<'c, C> {
 struct TableScan<'t> {
     table: &'t Table,
     side: ScanSide,
+    known: KnownKeys,
     /// Who asked for it, if this is not a part of a regular pass.
     request: Option<ComparisonRequest>,
+}
+
+/// The keys that the cluster had during a scan, as hashes. Each scan has another seed, so no collision lasts.
+#[derive(Default)]
+struct KnownKeys {
+    hasher: RandomState,
+    hashes: Vec<u64>,
+}
+
+impl KnownKeys {
+    fn add(&mut self, key: &str) {
+        if self.hashes.len() < KNOWN_KEYS {
+            self.hashes.push(self.hasher.hash_one(key));
+        }
+    }
+
+    /// Must come between the last key that is added and the first that is looked for.
+    fn sort(&mut self) {
+        self.hashes.sort_unstable();
+    }
+
+    fn contains(&self, key: &str) -> bool {
+        self.hashes.binary_search(&self.hasher.hash_one(key)).is_ok()
+    }
 }
 
 enum ScanSide {
@@ -126,7 +154,12 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
     /// Compares all tables once, and those first for which somebody asks.
     async fn pass(&self, connection: &mut Option<Connection>, is_first: &mut bool) {
         let mut pass = Pass::default();
-        let regular = |table| TableScan { table, side: ScanSide::Cluster(Vec::new()), request: None };
+        let regular = |table| TableScan {
+            table,
+            side: ScanSide::Cluster(Vec::new()),
+            known: KnownKeys::default(),
+            request: None,
+        };
         let mut scans: Vec<TableScan<'_>> =
             if self.is_on { self.tables.iter().map(regular).collect() } else { Vec::new() };
         // Tables that are looked up come first there, and the last one is taken first.
@@ -224,16 +257,21 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                 };
                 let page = self.cluster.rows(request).await?;
                 let rows = page.rows.len();
+                page.rows.iter().for_each(|row| scan.known.add(&row.key));
                 let stored = page.rows.into_iter().map(|row| (RowKey::stored(&row.key), Some(row))).collect();
                 self.judge(connection, &reader, stored, pass).await?;
                 pass.rows += rows as u64;
-                scan.side =
-                    if page.cursor.is_empty() { ScanSide::Database(None) } else { ScanSide::Cluster(page.cursor) };
+                scan.side = if page.cursor.is_empty() {
+                    scan.known.sort();
+                    ScanSide::Database(None)
+                } else {
+                    ScanSide::Cluster(page.cursor)
+                };
                 Ok((rows, false))
             }
             ScanSide::Database(after) => {
                 let keys = reader.keys(connection, after.as_deref(), PAGE_ROWS).await?;
-                let missing = self.missing(&reader, &keys).await?;
+                let missing = self.missing(&reader, &keys, &scan.known).await?;
                 if !missing.is_empty() {
                     self.journal.begin();
                     pass.rows += missing.len() as u64;
@@ -251,10 +289,12 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         &self,
         reader: &PageReader<'_>,
         keys: &[Vec<String>],
+        known: &KnownKeys,
     ) -> Result<Vec<(RowKey, Option<wire::SourceRow>)>, PageError> {
         let mut missing = Vec::new();
-        for keys in keys.chunks(KEYS_PER_CALL) {
-            let keys: Vec<RowKey> = keys.iter().map(|key| RowKey::new(key.iter().map(String::as_str))).collect();
+        let keys = keys.iter().map(|key| RowKey::new(key.iter().map(String::as_str)));
+        let unknown: Vec<RowKey> = keys.filter(|key| !known.contains(key.as_str())).collect();
+        for keys in unknown.chunks(KEYS_PER_CALL) {
             let request = wire::ReadSourceRowsRequest {
                 source: self.tables.mapping().source().to_owned(),
                 table: reader.name().to_string(),
@@ -263,7 +303,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
             };
             let stored = self.cluster.rows(request).await?.rows;
             let stored: HashSet<&str> = stored.iter().map(|row| row.key.as_str()).collect();
-            missing.extend(keys.into_iter().filter(|key| !stored.contains(key.as_str())).map(|key| (key, None)));
+            missing.extend(keys.iter().filter(|key| !stored.contains(key.as_str())).map(|key| (key.clone(), None)));
         }
         Ok(missing)
     }
