@@ -97,6 +97,11 @@ async fn a_store_of_openfga_reads_its_tools_files_and_speaks_its_language() {
         ("relationship add club:a#member@user:jo", "type `club` not found"),
         ("relationship add guild:a#lead@user:jo", "relation `lead` not found on type `guild`"),
         ("permission check user:jo member guild:a", "check guild:a member user:jo"),
+        ("permission check club:a member user:jo", "the model does not define `club`"),
+        (
+            "permission lookup-resources guild lead user:jo",
+            "has no relation `lead`; check the spelling, or add it to the model",
+        ),
         ("relationship add guild:a#can_post@user:jo", "no directly related types"),
     ] {
         let ran = at(line).await;

@@ -135,7 +135,11 @@ impl Caveat {
         for (name, value) in context.iter() {
             let Some(of) = self.parameters.get(name) else {
                 let parameter = name.chars().take(80).collect();
-                return Err(ContextError::UnknownParameter { caveat: self.name.to_string(), parameter });
+                return Err(ContextError::UnknownParameter {
+                    kind: self.dialect.noun(),
+                    caveat: self.name.to_string(),
+                    parameter,
+                });
             };
             convert(self.dialect, of, value).map_err(|reason| self.wrong_type(name, reason))?;
         }
@@ -203,7 +207,7 @@ impl Caveat {
     }
 
     fn run(&self, values: &[Option<Value>], steps: &mut u64) -> Result<CaveatOutcome, EvaluationError> {
-        let caveat = || self.name.to_string();
+        let (kind, caveat) = (self.dialect.noun(), || self.name.to_string());
         let granted = MAX_STEPS.min(*steps);
         let mut evaluator = Evaluator::new(values, granted);
         // Reading the values counts as work, too.
@@ -215,19 +219,24 @@ impl Caveat {
             Ok(Value::Bool(false)) => Ok(CaveatOutcome::False),
             Ok(other) => {
                 let reason = format!("the result is {}, not a bool", other.type_name());
-                Err(EvaluationError::Failed { caveat: caveat(), reason })
+                Err(EvaluationError::Failed { kind, caveat: caveat(), reason })
             }
             Err(Stop::Missing(places)) => {
                 let names = self.parameters.keys().enumerate().filter(|(place, _)| places.contains(place));
                 Ok(CaveatOutcome::Missing(names.map(|(_, name)| name.clone()).collect()))
             }
-            Err(Stop::Failed(reason)) => Err(EvaluationError::Failed { caveat: caveat(), reason }),
-            Err(Stop::Exhausted) => Err(EvaluationError::TooExpensive { caveat: caveat(), steps: MAX_STEPS }),
+            Err(Stop::Failed(reason)) => Err(EvaluationError::Failed { kind, caveat: caveat(), reason }),
+            Err(Stop::Exhausted) => Err(EvaluationError::TooExpensive { kind, caveat: caveat(), steps: MAX_STEPS }),
         }
     }
 
     fn wrong_type(&self, parameter: &str, reason: String) -> ContextError {
-        ContextError::WrongType { caveat: self.name.to_string(), parameter: parameter.to_owned(), reason }
+        ContextError::WrongType {
+            kind: self.dialect.noun(),
+            caveat: self.name.to_string(),
+            parameter: parameter.to_owned(),
+            reason,
+        }
     }
 }
 
@@ -263,4 +272,15 @@ pub enum Dialect {
     /// parameters. There are no optional values, a `uint` has the type `uint`, `ipaddress()` reads an address, and a
     /// network of IPv4 addresses inside IPv6 is an IPv4 network.
     Openfga,
+}
+
+impl Dialect {
+    /// What the language calls a caveat.
+    #[must_use]
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Spicedb => "caveat",
+            Self::Openfga => "condition",
+        }
+    }
 }

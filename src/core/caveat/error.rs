@@ -26,16 +26,20 @@ impl CompileError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ContextError {
     /// The context names an unknown parameter.
-    #[error("caveat {caveat} has no parameter {parameter:?}: remove it from the context")]
+    #[error("{kind} {caveat} has no parameter {parameter:?}: remove it from the context")]
     UnknownParameter {
+        /// What its language calls a caveat.
+        kind: &'static str,
         /// The caveat.
         caveat: String,
         /// The unknown name, shortened if it is long.
         parameter: String,
     },
     /// A value is not of the parameter's type.
-    #[error("parameter {parameter} of caveat {caveat}: {reason}")]
+    #[error("parameter {parameter} of {kind} {caveat}: {reason}")]
     WrongType {
+        /// What its language calls a caveat.
+        kind: &'static str,
         /// The caveat.
         caveat: String,
         /// The parameter.
@@ -48,7 +52,7 @@ pub enum ContextError {
 impl From<ContextError> for Error {
     fn from(error: ContextError) -> Self {
         let (caveat, parameter) = match &error {
-            ContextError::UnknownParameter { caveat, parameter }
+            ContextError::UnknownParameter { caveat, parameter, .. }
             | ContextError::WrongType { caveat, parameter, .. } => (caveat.clone(), parameter.clone()),
         };
         Self::new(ErrorCode::CaveatParameterType, error.to_string())
@@ -64,8 +68,10 @@ pub enum EvaluationError {
     #[error(transparent)]
     Context(#[from] ContextError),
     /// The expression itself failed: a division by zero, a missing key, an overflow.
-    #[error("caveat {caveat} could not be evaluated: {reason}")]
+    #[error("{kind} {caveat} could not be evaluated: {reason}")]
     Failed {
+        /// What its language calls a caveat.
+        kind: &'static str,
         /// The caveat.
         caveat: String,
         /// What failed.
@@ -73,9 +79,11 @@ pub enum EvaluationError {
     },
     /// The evaluation took more work than one caveat may.
     #[error(
-        "caveat {caveat} could not be evaluated within its budget of {steps} steps: simplify it or shorten the lists"
+        "{kind} {caveat} could not be evaluated within its budget of {steps} steps: simplify it or shorten the lists"
     )]
     TooExpensive {
+        /// What its language calls a caveat.
+        kind: &'static str,
         /// The caveat.
         caveat: String,
         /// The budget.

@@ -8,14 +8,22 @@ use crate::store::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     /// The schema lacks the type of the resource or the subject.
-    #[error("the schema does not define `{name}`; check the spelling, or write a schema that defines it")]
+    #[error("the {noun} does not define `{name}`; check the spelling, or write a {noun} that defines it", noun = schema_noun(*.is_model))]
     UnknownDefinition {
+        /// Whether the schema is a model of OpenFGA.
+        is_model: bool,
         /// The type.
         name: TypeName,
     },
     /// The type of the resource or the subject lacks the relation or permission.
-    #[error("`{definition}` has no relation or permission `{name}`; check the spelling, or add it to the schema")]
+    #[error(
+        "`{definition}` has no {} `{name}`; check the spelling, or add it to the {}",
+        member_noun(*.is_model),
+        schema_noun(*.is_model)
+    )]
     UnknownRelation {
+        /// Whether the schema is a model of OpenFGA.
+        is_model: bool,
         /// The type.
         definition: TypeName,
         /// The missing relation or permission.
@@ -59,7 +67,7 @@ pub enum CheckError {
         max_steps: u64,
     },
     /// The caveats that the check meets take more work than the budget allows.
-    #[error("evaluating the caveats would take more than {max_steps} steps; simplify them, or shorten the context")]
+    #[error("evaluating the conditions would take more than {max_steps} steps; simplify them, or shorten the context")]
     CaveatStepsExceeded {
         /// The budget.
         max_steps: u64,
@@ -103,14 +111,22 @@ pub enum CheckError {
     Store(#[from] StoreError),
 }
 
+fn member_noun(is_model: bool) -> &'static str {
+    if is_model { "relation" } else { "relation or permission" }
+}
+
+fn schema_noun(is_model: bool) -> &'static str {
+    if is_model { "model" } else { "schema" }
+}
+
 impl From<CheckError> for Error {
     fn from(error: CheckError) -> Self {
         let message = error.to_string();
         match error {
-            CheckError::UnknownDefinition { name } => {
+            CheckError::UnknownDefinition { name, .. } => {
                 Self::new(ErrorCode::UnknownDefinition, message).with("definition_name", name)
             }
-            CheckError::UnknownRelation { definition, name } => Self::new(ErrorCode::UnknownRelation, message)
+            CheckError::UnknownRelation { definition, name, .. } => Self::new(ErrorCode::UnknownRelation, message)
                 .with("definition_name", definition)
                 .with("relation_or_permission_name", name),
             CheckError::WildcardResource { .. } => Self::new(ErrorCode::InvalidArgument, message),
@@ -241,8 +257,11 @@ mod tests {
         let resource = ObjectRef::new("doc", "one").unwrap();
         let relation = RelationName::new("view").unwrap();
         let name = resource.object_type.clone();
-        assert_eq!(code(CheckError::UnknownDefinition { name: name.clone() }), ErrorCode::UnknownDefinition);
-        let unknown = CheckError::UnknownRelation { definition: name, name: relation.clone() };
+        assert_eq!(
+            code(CheckError::UnknownDefinition { is_model: false, name: name.clone() }),
+            ErrorCode::UnknownDefinition
+        );
+        let unknown = CheckError::UnknownRelation { is_model: false, definition: name, name: relation.clone() };
         assert_eq!(code(unknown), ErrorCode::UnknownRelation);
         assert_eq!(code(CheckError::WildcardResource { resource: resource.clone() }), ErrorCode::InvalidArgument);
         let wildcard = Error::from(CheckError::WildcardSubject { subject: resource.clone() });

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use smallvec::SmallVec;
 
-use crate::caveat::{ArgumentValue, CaveatContext, CaveatOutcome, ContextError, EvaluationError, ValueType};
+use crate::caveat::{ArgumentValue, CaveatContext, CaveatOutcome, ContextError, Dialect, EvaluationError, ValueType};
 use crate::engine::CheckError;
 use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdict};
 use crate::engine::plan::{CallPlan, MemberId, Operand, SubjectKind};
@@ -195,7 +195,9 @@ fn context_name(operand: &Operand) -> Option<&String> {
 /// The error for an operand that is [`OperandValue::Invalid`].
 pub(in crate::engine) fn wrong_type(call: &CallPlan, operand: &Operand, reason: String) -> EvaluationError {
     let caveat = call.caveat.as_ref().map(|caveat| caveat.name().to_string()).unwrap_or_default();
-    ContextError::WrongType { caveat, parameter: context_name(operand).cloned().unwrap_or_default(), reason }.into()
+    let parameter = context_name(operand).cloned().unwrap_or_default();
+    // Only SpiceDB's language has attributes.
+    ContextError::WrongType { kind: Dialect::Spicedb.noun(), caveat, parameter, reason }.into()
 }
 
 // Explains a call: the relationships that it read, and then the call itself with its values.

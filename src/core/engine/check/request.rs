@@ -163,7 +163,8 @@ pub(in crate::engine) fn kind(plan: &Plan, subject: &SubjectRef) -> Result<Subje
 
 /// The type of that name.
 pub(in crate::engine) fn definition(plan: &Plan, name: &TypeName) -> Result<TypeId, CheckError> {
-    plan.type_id(name).ok_or_else(|| CheckError::UnknownDefinition { name: name.clone() })
+    plan.type_id(name)
+        .ok_or_else(|| CheckError::UnknownDefinition { is_model: plan.schema().outline.is_model, name: name.clone() })
 }
 
 /// The relation or permission of that name.
@@ -173,7 +174,11 @@ pub(in crate::engine) fn member(
     name: &RelationName,
 ) -> Result<MemberId, CheckError> {
     let found = plan.member_id(definition(plan, object_type)?, name);
-    found.ok_or_else(|| CheckError::UnknownRelation { definition: object_type.clone(), name: name.clone() })
+    found.ok_or_else(|| CheckError::UnknownRelation {
+        is_model: plan.schema().outline.is_model,
+        definition: object_type.clone(),
+        name: name.clone(),
+    })
 }
 
 // What comes of a check.
