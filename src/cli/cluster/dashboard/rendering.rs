@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::rates::{ClusterRates, NodeRates};
+use crate::api::ProblemKind;
 use crate::cli::cluster::overview::{ClusterOverview, short_hash, state_name};
+use crate::cli::cluster::problems::{problem_text, problems};
 use crate::wire::quorate::v1::status_response::State;
 use crate::wire::quorate::v1::{Member, StatusResponse};
 
@@ -90,6 +92,15 @@ pub(super) fn picture(
     lines.push(Line::default());
     let rows: Vec<_> = view.rows().map(|(member, said)| row(view, pace, member, said)).collect();
     lines.extend(aligned(rows));
+    let mut problems = problems(view);
+    problems.retain(|problem| problem.code != ProblemKind::StatesDiffer.code());
+    if !problems.is_empty() {
+        lines.push(Line::default());
+    }
+    for problem in &problems {
+        let tone = if problem.critical { Tone::Bad } else { Tone::Warning };
+        lines.push(Line::of(tone, format!("problem: {}", problem_text(problem))));
+    }
     lines
 }
 
@@ -226,8 +237,12 @@ mod tests {
             "1     leader     yes   3     12       0        80ms  120       2.5       aa    node-1:1 [31m",
             "2     no answer  yes   -     -        7 (log)  -     -         -         -     node-2:1 [31m",
             "3     follower   yes   3     12       0        80ms  -         -         bb    node-3:1 [31m",
+            "",
         ];
-        assert_eq!(plain, expected);
+        let (table, problems) = plain.split_at(expected.len());
+        assert_eq!(table, expected);
+        assert!(problems.iter().all(|line| line.starts_with("problem: ") && line.contains("runbook")), "{problems:?}");
+        assert!(problems.iter().any(|line| line.contains("node 2")), "{problems:?}");
         for (text, tone) in [("leader", Tone::Good), ("no answer", Tone::Bad), ("aa", Tone::Bad), ("bb", Tone::Bad)] {
             assert_eq!(tone_of(&lines, text), Some(&tone), "{text}");
         }
