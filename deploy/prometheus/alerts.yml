@@ -179,6 +179,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) expires within two days."
           runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+      - alert: QuorateIssuerUnreachable
+        expr: time() - quorate_issuer_contact_timestamp_seconds > 3600
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} gets no keys from the issuer {{ $labels.issuer }}. Its tokens fail a day after the last ones."
+          runbook_url: docs/runbook.md#an-issuer-of-tokens-does-not-answer
       - alert: QuorateErrors
         expr: >-
           sum by (instance) (rate(quorate_calls_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS"}[5m])) > 0

@@ -138,3 +138,16 @@ tests:
             exp_annotations:
               summary: The target of the output o is minutes behind, and keeps what was revoked.
               runbook_url: docs/runbook.md#an-output-is-behind
+  # An issuer answers for an hour, and then no more.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_issuer_contact_timestamp_seconds{instance="a",issuer="idp"}', values: "0+60x60 3600x120" }
+    alert_rule_test:
+      - { eval_time: 125m, alertname: QuorateIssuerUnreachable, exp_alerts: [] }
+      - eval_time: 135m
+        alertname: QuorateIssuerUnreachable
+        exp_alerts:
+          - exp_labels: { severity: page, instance: a, issuer: idp }
+            exp_annotations:
+              summary: a gets no keys from the issuer idp. Its tokens fail a day after the last ones.
+              runbook_url: docs/runbook.md#an-issuer-of-tokens-does-not-answer
