@@ -25,7 +25,7 @@ FIRST ?= 1
 TIME ?= 60
 TARGETS ?=
 
-# Further arguments of `make bench`: --tuples 1000000 --minutes 12, or --only groups --only write
+# Further arguments of `make bench`: --tuples 1000000 --minutes 12, or --only groups
 BENCH ?=
 
 # How often `make failover` removes the leader in each way; the shortest election timeout (the longest is twice that).
@@ -61,7 +61,7 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 .PHONY: run build dist test test-format test-lint test-build test-rust test-clients test-console test-migrate test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
 .PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
-.PHONY: edges scim size bench packages-bench
+.PHONY: edges scim tokens growth size bench-etcd bench packages-bench
 
 ## run: build quickly, start three nodes on this machine, and show commands to try
 run: packages
@@ -241,14 +241,28 @@ edges: packages-bench
 	cargo build --locked --release
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md $(EDGES)
 
-## size: what a hundred million relationships cost one node, beside a million
-size: packages-bench
+## tokens: what a check costs with a token, beside one with a key
+tokens: packages-bench
 	cargo build --locked --release
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/tokens.py "$(CARGO_TARGET_DIR)/release/quorate"
+
+## growth: how import, export, backup, restart and deletion grow from a million relationships to ten, and what others notice;
+## writes its table
+growth: packages-bench
+	cargo build --locked --release
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md
+
+## size: `make growth`, and then what a hundred million relationships cost one node, beside a million
+size: growth
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/size.py "$(CARGO_TARGET_DIR)/release/quorate" $(SIZE)
 
-## bench: compare checks with SpiceDB and the log with etcd; writes the tables of docs/performance.md
-bench: packages-bench
+## bench-etcd: compare writes and linearizable reads with etcd's; writes its table
+bench-etcd: packages-bench
 	cargo build --locked --release
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/etcd.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md
+
+## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/performance.md
+bench: bench-etcd
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/side_by_side.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md $(BENCH)
 
 ## fmt: format the sources

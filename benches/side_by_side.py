@@ -1,4 +1,4 @@
-"""Quorate beside its peers, in one run: three nodes of Quorate, three of etcd, one SpiceDB and one OpenFGA with their caches on
+"""Quorate beside its peers, in one run: three nodes of Quorate, one SpiceDB and one OpenFGA with their caches on
 and a Postgres each, all on the same disk; the same load generator (`quorate bench`) for all of them, one level of load after the
 other, in turn.
 
@@ -7,8 +7,7 @@ work and with the generator, so what is done in a second says less. Beside it st
 round trip on the loopback interface, a call that asks nothing. Before each level it waits until all servers have come to rest.
 
 Usage: side_by_side.py QUORATE [--tuples 100000] [--seconds 5] [--minutes MOST] [--spicedb postgres|memory|none]
-[--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Needs etcd on the PATH, and wants a
-Postgres (see spicedb.py).
+[--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Wants a Postgres (see spicedb.py).
 SPICEDB=/path/to/spicedb names a SpiceDB, and OPENFGA an OpenFGA; without, one is built, where there is a Go toolchain; without
 that, there is no column for it. Exits with 1 where something could not be measured. SpiceDB forgets what it answered every five
 seconds, so these, or ten, are a fair time for a row: in three it may forget, or not.
@@ -18,7 +17,6 @@ import argparse
 import json
 import os
 import platform
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -29,10 +27,9 @@ import openfga
 import spicedb
 import tables
 import upkeep
-from failover import KEY, NODES, Etcd, Quorate, all_healthy, call, end_on_signals, wait_for, write_into
+from failover import KEY, NODES, Quorate, call, end_on_signals, wait_for, write_into
 
 MARK = "measured"
-ETCD_TUPLES = 20_000
 # Words that go with no smaller data: see `quorate bench`.
 LEAST = {"--shape": 100_000, "--hits 1000 ": 100_000, "--hits 10000 ": 1_000_000}
 # Seconds at least, where an operation may take one.
@@ -72,16 +69,6 @@ CHECKS = [
     ("lookup of 10,000 resources", "--workload lookup-resources --hits 10000 --clients 2"),
     ("lookup of 10 subjects", "--workload lookup-subjects --hits 10"),
     ("lookup of 1,000 subjects", "--workload lookup-subjects --hits 1000 --clients 8"),
-]
-# The same words for etcd. At a follower: of Quorate, and of etcd.
-LOG = [
-    ("a write, 1 client", "--workload write --clients 1"),
-    ("a write, 64 clients", "--workload write --clients 64"),
-    ("a write, 1,000 clients", "--workload write --clients 1000"),
-    ("a linearizable read, 1 client", "--workload flat --consistency full --clients 1"),
-    ("a linearizable read, 64 clients", "--workload flat --consistency full"),
-    ("a linearizable read at a follower, 64 clients", "--workload flat --consistency full"),
-    ("a read of what the node has", "--workload flat"),
 ]
 # Over openfga.v1, of both.
 OPENFGA = [
@@ -144,22 +131,20 @@ class Bench:
         self.binary, self.arguments, self.systems, self.pace = binary, arguments, systems, pace
         self.failures = []
 
-    def command(self, system, numbers=None):
-        numbers = range(len(system.clients)) if numbers is None else numbers
-        ports = [system.clients[number] for number in numbers]
+    def command(self, system):
         command = [self.binary, "bench", "--json", "--tuples", str(self.tuples(system)), "--timeout", "60s"]
-        command += ["--endpoint", ",".join(f"127.0.0.1:{port}" for port in ports)]
-        return command + (["--etcd"] if system.name == "etcd" else ["--key", KEY])
+        command += ["--endpoint", ",".join(f"127.0.0.1:{port}" for port in system.clients)]
+        return [*command, "--key", KEY]
 
     def tuples(self, system):
-        """How many relationships it has, or keys."""
-        most = {"etcd": lambda: ETCD_TUPLES, "spicedb": lambda: system.most()}.get(system.name, lambda: None)()
+        """How many relationships it has."""
+        most = system.most() if system.name == "spicedb" else None
         return min(self.arguments.tuples, most or self.arguments.tuples)
 
     def ask(self, system, command):
         """What the generator says; without it, why it says nothing."""
         env = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
-        ran = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, env=env)
+        ran = subprocess.run(command, check=False, capture_output=True, text=True, timeout=PATIENCE_S, env=env)
         words = " ".join(command[command.index("--workload"):])
         sys.stderr.write(f"{system.name}: {words}: {ran.stderr.strip() or 'ok'}\n")
         return json.loads(ran.stdout) if ran.returncode == 0 else {"failed": ran.stderr.strip()}
@@ -172,13 +157,13 @@ class Bench:
             raise SystemExit(f"{system.name} could not be loaded: {loaded['failed']}")
         return loaded["loaded"]
 
-    def run(self, name, words, numbers=None, by_openfga=False):
+    def run(self, name, words, by_openfga=False):
         """One level of load; None where there is no such system, or it has not enough data."""
         if name not in self.systems or name == "spicedb" and not fits(words, self.tuples(self.systems[name])):
             return None
         upkeep.calm(self.systems.values())
         system = self.systems[name]
-        command = self.command(system, numbers) + ["--no-load", "--warm-up", f"{self.arguments.warm_up}ms"]
+        command = self.command(system) + ["--no-load", "--warm-up", f"{self.arguments.warm_up}ms"]
         command += ["--seconds", str(self.pace.next(words))]
         command += ["--openfga-only"] if by_openfga else []
         for _ in range(TIMES):
@@ -207,18 +192,6 @@ def wanted(rows, arguments):
     return [(title, words) for title, words in rows if fits(words, arguments.tuples) and is_wanted(title, arguments)]
 
 
-def follower(system):
-    all_healthy(system)
-    leader, _ = system.leader()
-    return next(number for number in NODES if number != leader)
-
-
-def beside_etcd(bench, title, words):
-    """The levels of Quorate and of etcd."""
-    numbers = lambda name: [follower(bench.systems[name])] if "follower" in title else None  # noqa: E731
-    return [bench.run(name, words, numbers(name)) for name in ("quorate", "etcd")]
-
-
 def first(bench, name, hits):
     """When the first and the last of so many resources come."""
     system = bench.systems.get(name)
@@ -233,7 +206,8 @@ def beside_openfga(bench, rows):
         return []
     cluster, peer = bench.systems["quorate"], bench.systems["openfga"]
     pids = [word for pid in cluster.pids() for word in ("--pid", str(pid))]
-    made = bench.ask(cluster, bench.command(cluster) + pids + "--openfga --seconds 1 --clients 1 --workload flat".split())
+    words = ["--openfga", "--seconds", "1", "--clients", "1", "--workload", "flat"]
+    made = bench.ask(cluster, bench.command(cluster) + pids + words)
     if "failed" in made:
         raise SystemExit(f"there is no store for OpenFGA's protocol: {made['failed']}")
     peer.copy_from(bench.binary, cluster.clients[0], cluster.folder)
@@ -254,7 +228,6 @@ def load(bench, systems):
                 systems[name].postgres.settle()
             upkeep.calm(systems.values(), patience_s=20)
             found[name] = {"loaded": loaded, "memory_before": before, "memory": upkeep.memory(systems[name])}
-    bench.load(systems["etcd"])
     disk["loaded"] = upkeep.disk(folder)
     if "spicedb" in systems and systems["spicedb"].postgres:
         found["spicedb"]["disk"] = {"loaded": upkeep.disk(systems["spicedb"].postgres.data)}
@@ -266,8 +239,8 @@ def load(bench, systems):
 
 
 def measure(arguments, systems, bench):
-    checks, log, own, other = (wanted(rows, arguments) for rows in (CHECKS, LOG, OWN, OPENFGA))
-    bench.pace.levels = len(checks) * (2 if "spicedb" in systems else 1) + len(log) * 2 + len(own)
+    checks, own, other = (wanted(rows, arguments) for rows in (CHECKS, OWN, OPENFGA))
+    bench.pace.levels = len(checks) * (2 if "spicedb" in systems else 1) + len(own)
     bench.pace.levels += len(other) * 2 if "openfga" in systems else 0
     results = {"upkeep": load(bench, systems)}
     results["checks"] = [(title, words, bench.run("quorate", words), bench.run("spicedb", words)) for title, words in checks]
@@ -282,7 +255,6 @@ def measure(arguments, systems, bench):
             results["upkeep"]["quorate"]["restart"] = upkeep.restarts(systems["quorate"], document)
         except SystemExit as error:
             bench.failures.append(f"restarts: {error}")
-    results["log"] = [(title, words, *beside_etcd(bench, title, words)) for title, words in log]
     results["own"] = [(title, words, bench.run("quorate", words), None) for title, words in own]
     try:
         results["openfga"] = beside_openfga(bench, other)
@@ -295,9 +267,7 @@ def measure(arguments, systems, bench):
 
 def peers(systems):
     """Beside whom it is measured."""
-    said = subprocess.run(["etcd", "--version"], capture_output=True, text=True).stdout
-    found = [said.split("\n")[0].replace(" Version:", "")]
-    return " and ".join(found + [systems[name].describe() for name in ("spicedb", "openfga") if name in systems])
+    return " and ".join(systems[name].describe() for name in ("spicedb", "openfga") if name in systems) or "no peer"
 
 
 def last_words(folder):
@@ -334,8 +304,6 @@ def arguments_of_the_command_line():
 
 def main():
     arguments = arguments_of_the_command_line()
-    if shutil.which("etcd") is None:
-        raise SystemExit("etcd is not on the PATH: apt-get install etcd-server")
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
     cache = Path(binary).parent / "bench"
@@ -351,7 +319,6 @@ def main():
         folder = Path(folder)
         try:
             systems["quorate"] = Cluster(folder, binary)
-            systems["etcd"] = Etcd(folder)
             if program:
                 database = spicedb.Postgres(postgres) if arguments.spicedb == "postgres" else None
                 systems["spicedb"] = spicedb.SpiceDB(folder, program, database)
@@ -371,7 +338,7 @@ def main():
         "floors": floors,
         "setting": {
             "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "peers": peers(systems),
-            "tuples": arguments.tuples, "etcd_tuples": bench.tuples(systems["etcd"]),
+            "tuples": arguments.tuples,
             "spicedb_tuples": bench.tuples(systems["spicedb"]) if program else None,
             "seconds": pace.used, "warm_up": arguments.warm_up,
         },

@@ -126,7 +126,7 @@ def upkeep(results):
 
 def lookups(results):
     """First and last results of listings, by a single client."""
-    time = lambda one, name: "–" if not one or "failed" in one else time_text(one[name] * 1e3)  # noqa: E731
+    time = lambda one, name: "–" if not one or "failed" in one else time_text(one[name] * 1e3)
     return lines(
         ["Quorate first", "Quorate last", "SpiceDB first", "SpiceDB last"],
         [
@@ -148,14 +148,16 @@ def text(results):
     """The whole block."""
     setting, floors = results["setting"], results["floors"]
     fsync, round_trip = floors["fsync"], floors["round_trip"]
-    parts = [
+    machine = (
         f"Measured on {setting['machine']}, {setting['processors']} processors, beside {setting['peers']}, with "
         f"{setting['tuples']} relationships{pace(setting)}. All servers and the generator share the machine. CPU/op adds "
-        "up all processes of a system, its database and background work included.",
+        "up all processes of a system, its database and background work included."
+    )
+    limits = (
         f"Floors: an fsync {fsync['p50']:.2f} ms (p99 {fsync['p99']:.2f} ms); a round trip {round_trip['p50'] * 1e3:.0f} µs "
-        f"(p99 {round_trip['p99'] * 1e3:.0f} µs).",
-    ]
-    parts = [textwrap.fill(part, WIDTH) for part in parts]
+        f"(p99 {round_trip['p99'] * 1e3:.0f} µs)."
+    )
+    parts = [textwrap.fill(part, WIDTH) for part in (machine, limits)]
     if results["checks"]:
         parts.append("### Checks and lookups, beside SpiceDB")
         if setting["spicedb_tuples"] not in (None, setting["tuples"]):
@@ -166,12 +168,6 @@ def text(results):
         parts.append(lines(heads, rows))
     if results["lookups"]:
         parts += ["One client, median time to the first and to the last result:", lookups(results)]
-    if results["log"]:
-        parts += [
-            "### Log, beside etcd",
-            f"etcd has {setting['etcd_tuples']} keys. *At a follower*: all connections go to a node that does not lead.",
-            levels("Quorate", "etcd", results["log"]),
-        ]
     if results["openfga"]:
         parts += [
             "### Checks over `openfga.v1`, beside OpenFGA",

@@ -1,0 +1,132 @@
+"""Writes and linearizable reads beside etcd's: three nodes of each on the same disk, and the same load generator (`quorate bench`).
+Each row is measured several times, for both in turn, and the round with the median ratio counts: a machine's speed changes from
+one second to the next. Before that, a new cluster loads a million relationships.
+
+Usage: etcd.py QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only. Needs etcd on the PATH.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import platform
+import shutil
+import subprocess
+import tempfile
+import textwrap
+from pathlib import Path
+from typing import Any
+
+import tables
+import upkeep
+from failover import KEY, NODES, Etcd, all_healthy, end_on_signals, write_into
+from side_by_side import Cluster, started
+
+MARK = "etcd"
+TUPLES, ETCD_KEYS, LOADED = 100_000, 20_000, 1_000_000
+# Title, and words for `quorate bench`. At a follower: of Quorate, and of etcd.
+ROWS = [
+    ("a write, 1 client", "--workload write --clients 1"),
+    ("a write, 64 clients", "--workload write --clients 64"),
+    ("a write, 1,000 clients", "--workload write --clients 1000"),
+    ("a linearizable read, 1 client", "--workload flat --consistency full --clients 1"),
+    ("a linearizable read, 64 clients", "--workload flat --consistency full"),
+    ("a linearizable read at a follower, 64 clients", "--workload flat --consistency full"),
+    ("a read of what the node has", "--workload flat"),
+]
+FILL = "--workload flat --clients 1 --seconds 1"
+PATIENCE_S = 600
+
+Report = dict[str, Any]
+
+
+def bench(binary: str, system: Cluster | Etcd, words: str, at_follower: bool = False) -> Report:
+    """What the load generator reports."""
+    numbers = list(NODES)
+    if at_follower:
+        all_healthy(system)
+        leader, _ = system.leader()
+        numbers = [next(number for number in NODES if number != leader)]
+    command = [binary, "bench", "--json", "--timeout", "60s", "--warm-up", "500ms", *words.split()]
+    command += ["--endpoint", ",".join(f"127.0.0.1:{system.clients[number]}" for number in numbers)]
+    command += [word for pid in system.pids() for word in ("--pid", str(pid))]
+    command += ["--etcd"] if isinstance(system, Etcd) else ["--key", KEY]
+    env = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
+    ran = subprocess.run(command, check=False, capture_output=True, text=True, timeout=PATIENCE_S, env=env)
+    if ran.returncode:
+        raise SystemExit(f"{system.name}: {words}: {ran.stderr[-1000:]}")
+    found: Report = json.loads(ran.stdout)
+    return found
+
+
+def loading_rate(binary: str, folder: Path) -> float:
+    """Relationships a second, into a new cluster."""
+    folder.mkdir()
+    cluster = Cluster(folder, binary)
+    try:
+        started({"quorate": cluster})
+        loaded = bench(binary, cluster, f"--tuples {LOADED} {FILL}")["loaded"]
+    finally:
+        cluster.end()
+    return float(loaded["relationships"] / loaded["seconds"])
+
+
+def measure(binary: str, folder: Path, arguments: argparse.Namespace) -> list[tuple[str, str, Report, Report]]:
+    cluster, etcd, rows = Cluster(folder, binary), Etcd(folder), []
+    sized: list[tuple[Cluster | Etcd, int]] = [(cluster, TUPLES), (etcd, ETCD_KEYS)]
+
+    def level(system: Cluster | Etcd, size: int, title: str, words: str) -> Report:
+        upkeep.calm([cluster, etcd])
+        words = f"--no-load --tuples {size} --seconds {arguments.seconds} {words}"
+        found: Report = bench(binary, system, words, "follower" in title)["levels"][-1]
+        return found
+    try:
+        started({"quorate": cluster, "etcd": etcd})
+        for system, size in sized:
+            bench(binary, system, f"--tuples {size} {FILL}")
+        for title, words in ROWS:
+            if arguments.only and not any(word in title for word in arguments.only):
+                continue
+            rounds = [[level(system, size, title, words) for system, size in sized] for _ in range(arguments.rounds)]
+            rounds.sort(key=lambda both: both[0]["server_cpu_us_per_operation"] / both[1]["server_cpu_us_per_operation"])
+            own, peer = rounds[len(rounds) // 2]
+            rows.append((title, words, own, peer))
+    finally:
+        cluster.end()
+        etcd.end()
+    return rows
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("quorate")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=int, default=2, help="for each round and system")
+    parser.add_argument("--only", action="append", help="only rows whose title has this word; can be repeated")
+    parser.add_argument("--write", metavar="FILE.md")
+    arguments = parser.parse_args()
+    if shutil.which("etcd") is None:
+        raise SystemExit("etcd is not on the PATH: apt-get install etcd-server")
+    end_on_signals()
+    binary = os.path.abspath(arguments.quorate)
+    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
+    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
+        fsync = upkeep.fsync_floor(Path(name))["p50"]
+        rate = loading_rate(binary, Path(name) / "loading")
+        rows = measure(binary, Path(name), arguments)
+    version = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
+    setting = (
+        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, with an fsync of {fsync:.2f} ms, "
+        f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. Of {arguments.rounds} rounds of {arguments.seconds} "
+        "s, a row is the one with the median ratio. *At a follower*: all connections go to a node that does not lead."
+    )
+    loading = f"Three nodes load {LOADED:,} relationships at {rate:,.0f} a second."
+    found = "\n\n".join([textwrap.fill(setting, tables.WIDTH), tables.levels("Quorate", "etcd", rows), loading])
+    print(found)
+    if arguments.write:
+        write_into(Path(arguments.write), found, MARK)
+
+
+if __name__ == "__main__":
+    main()

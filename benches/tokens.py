@@ -1,0 +1,90 @@
+"""What a check costs a node with a token, beside one with a key: the same load with each in turn, and the medians of the node's
+processor time for a check. The token is signed with RSA, and as long as one of Okta. Exits with 1 if it costs over 5 % more.
+
+Usage: tokens.py QUORATE [--rounds 15]. Standard library only. Needs openssl.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from expiring import Voters
+from failover import KEY, end_on_signals
+
+MOST = 1.05
+ISSUER, AUDIENCE = "https://idp.example/oauth2/default", "api://quorate"
+KEY_FILE = f"""[[issuer]]
+name = "idp"
+url = "{ISSUER}"
+audience = "{AUDIENCE}"
+keys = "public.pem"
+
+[[issuer.grant]]
+claims = {{ scp = "documents" }}
+scopes = ["read"]
+"""
+
+
+def output(*command: str, given: bytes = b"") -> bytes:
+    return subprocess.run(command, input=given, check=True, capture_output=True).stdout
+
+
+def signed_token(folder: Path) -> str:
+    """Also writes the public key."""
+    def encoded(data: bytes) -> str:
+        return base64.urlsafe_b64encode(data).decode().rstrip("=")
+    private = str(folder / "private.pem")
+    output("openssl", "genrsa", "-out", private, "2048")
+    output("openssl", "rsa", "-in", private, "-pubout", "-out", str(folder / "public.pem"))
+    client, now = "c" * 20, int(time.time())
+    claims = {"jti": "t" * 46, "iss": ISSUER, "aud": AUDIENCE, "iat": now, "exp": now + 3600}
+    claims |= {"cid": client, "scp": ["documents"], "sub": client}
+    text = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "k" * 43}, claims))
+    return f"{text}.{encoded(output('openssl', 'dgst', '-sha256', '-sign', private, given=text.encode()))}"
+
+
+def cost(node: Voters, key: str, *words: str) -> float:
+    """Microseconds of the node for a check."""
+    command = [node.binary, "bench", "--json", "--tuples", "10000", "--workload", "flat", "--seconds", "1", "--warm-up", "200ms"]
+    command += ["--endpoint", f"127.0.0.1:{node.clients[0]}", "--key", key, "--pid", str(node.pids()[0]), *words]
+    return float(json.loads(output(*command))["levels"][-1]["server_cpu_us_per_operation"])
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("quorate")
+    parser.add_argument("--rounds", type=int, default=15)
+    arguments = parser.parse_args()
+    end_on_signals()
+    binary = os.path.abspath(arguments.quorate)
+    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
+        folder = Path(name)
+        token, keys = signed_token(folder), folder / "keys.toml"
+        keys.write_text(KEY_FILE)
+        key = output(binary, "key", "create", "documents", "--scope", "read", "--append-to", str(keys)).decode().strip()
+        node = Voters(folder, binary, 1, 86_400_000)
+        node.flags += ["--key-file", str(keys)]
+        try:
+            node.form()
+            cost(node, KEY)
+            rounds = [(cost(node, key, "--no-load"), cost(node, token, "--no-load")) for _ in range(arguments.rounds)]
+        finally:
+            node.end()
+    by_key, by_token = map(statistics.median, zip(*rounds))
+    low, ratio, high = statistics.quantiles([with_token / with_key for with_key, with_token in rounds])
+    print(f"a key: {by_key:.1f} µs; a token of {len(token)} bytes: {by_token:.1f} µs")
+    print(f"ratio {ratio:.3f}; half of the rounds between {low:.3f} and {high:.3f}")
+    return 0 if ratio <= MOST else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
