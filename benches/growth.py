@@ -37,8 +37,8 @@ definition doc {
     relation visitor: user
     permission view = viewer + editor + guest + visitor
 }"""
-# Of each node, in a second.
-CHECKS, WRITES = 20, 5
+# Each node has so many clients that check, and one that writes. Each asks so often in a second.
+CHECKERS, RATE = 4, 5
 # So many are guests, and as many visitors, whatever the size: the most that one write deletes.
 GUESTS = 100_000
 USERS = 100_003
@@ -70,8 +70,8 @@ def write_relationships(file: Path, size: int) -> None:
 def beside_others(cluster: Voters, numbers: list[int], work: Callable[[], object]) -> Cost:
     """Does `work` while clients use these nodes."""
     upkeep.calm([cluster], patience_s=CALM_S)
-    checks = [Load(cluster.gateways[number], "/v1/permissions/check", a_check, CHECKS) for number in numbers]
-    writes = [Load(cluster.gateways[number], "/v1/relationships/write", a_write, WRITES) for number in numbers]
+    checks = [Load(cluster.gateways[number], "/v1/permissions/check", a_check, RATE) for number in numbers * CHECKERS]
+    writes = [Load(cluster.gateways[number], "/v1/relationships/write", a_write, RATE) for number in numbers]
     for load in checks + writes:
         load.start()
     began = time.monotonic()
