@@ -23,12 +23,18 @@ pub(super) fn parse_date(text: &str) -> Result<TimestampMs, String> {
     let Some(time) = time_of(time) else { return Err(refuse(problem)) };
     let spelled = |day: &Date| if time == Time::midnight() { day.to_string() } else { format!("{day}T{time}Z") };
     match days_of(day).as_slice() {
+        [] if !readings(day).is_empty() => Err(refuse("the year of the expiration needs four digits")),
         [] => Err(refuse(problem)),
         [day] => parse_time(&format!("{day}T{time}Z")).map_err(refuse),
         [one, other, ..] => {
             Err(format!("the expiration {text:?} can mean two days: write {} or {}", spelled(one), spelled(other)))
         }
     }
+}
+
+/// Whether `text` looks like a date, even one that is refused.
+pub(super) fn is_date(text: &str) -> bool {
+    parse_time(text).is_ok() || !readings(split(text).0).is_empty()
 }
 
 /// Splits a text before its time of day, which is empty if there is none.
@@ -48,10 +54,15 @@ fn time_of(text: &str) -> Option<Time> {
 
 /// The days that `text` can mean, the earliest first. None if its year is shortened.
 fn days_of(text: &str) -> Vec<Date> {
+    readings(text).into_iter().filter(|day| day.year() >= 1000).collect()
+}
+
+/// The same, with years as they are written.
+fn readings(text: &str) -> Vec<Date> {
     let parts: Vec<&str> = text.split(['-', '/', '.', ',', ' ']).filter(|part| !part.is_empty()).collect();
     let text = parts.join("-");
     let read = DAYS.iter().filter_map(|form| strtime::parse(form, &text).and_then(|parsed| parsed.to_date()).ok());
-    let mut days: Vec<Date> = read.filter(|day| day.year() >= 1000).collect();
+    let mut days: Vec<Date> = read.collect();
     days.sort();
     days.dedup();
     days
@@ -83,6 +94,7 @@ mod tests {
             ("3.4.2026 18:00", "write 2026-03-04T18:00:00Z or 2026-04-03T18:00:00Z"),
             ("12/31/30", "write it as 2030-01-01"),
             ("31-Dec-30", "write it as 2030-01-01"),
+            ("31.01.27 18:00", "needs four digits"),
             ("31/02/2030", "write it as 2030-01-01"),
             ("12/31/2030 13:00 PM", "write it as 2030-01-01"),
             ("12/31/2030 18:00 CET", "write it as 2030-01-01"),

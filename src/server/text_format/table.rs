@@ -8,6 +8,7 @@ use std::io::BufRead;
 
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 
+use super::dates::is_date;
 use super::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
 use super::line_reader::{LONGEST_LINE, LineError, Records, is_comment, read_line};
 use super::relationship_syntax::NamingRules;
@@ -180,9 +181,12 @@ impl Columns {
                 Some((name, None)) if place == 0 && name.trim().is_empty() && is_number(cell) => {}
                 // The column might contain a condition, which must not be ignored.
                 Some((name, None)) if !name.trim().is_empty() => {
+                    let remedy = match is_date(cell.trim()) {
+                        true => "if the right ends on that date, name it expires_at".to_owned(),
+                        false => format!("use one of these: {FIELD_NAMES}"),
+                    };
                     return Err(format!(
-                        "unknown column {name:?}: delete it, begin its name with #, or use one of these: \
-                                        {FIELD_NAMES}"
+                        "unknown column {name:?}: {remedy}; only if it limits nothing, delete it or begin its name with #"
                     ));
                 }
                 Some(_) | None => return Err(format!("the cell {cell:?} is in a column without a name")),
@@ -401,6 +405,10 @@ mod tests {
             ("a,b,c\n1,2,3\n".to_owned(), "line 1: the first line must name the columns"),
             (format!("{HEADER}\ndoc,,viewer,user,a,\n"), "line 2: missing id of the resource"),
             (format!("{HEADER},until\ndoc,1,viewer,user,a,,soon\n"), "line 2: unknown column \"until\""),
+            (
+                format!("{HEADER},until\ndoc,1,viewer,user,a,,3.4.27\n"),
+                "ends on that date, name it expires_at; only if",
+            ),
             (format!("{HEADER}\ndoc,1,viewer,user,a,,x\n"), "line 2: the cell \"x\" is in a column without a name"),
             (format!(",{HEADER}\nodd,doc,1,viewer,user,a,\n"), "line 2: the cell \"odd\" is in a column without"),
             (format!("{HEADER}\ndoc,1,viewer,user,a,\ndoc,\"2,viewer,user,a,\n"), "line 3: the quote that begins here"),
