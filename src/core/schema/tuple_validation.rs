@@ -63,6 +63,8 @@ impl Schema {
             if tuple.qualifiers.expires_at.is_some() && self.lacks_expirations() {
                 error.message += "; an expiration needs the line `use expiration` at the top of the schema, and `with \
                                   expiration` in the relation";
+            } else if tuple.qualifiers.expires_at.is_none() && relation.allowed.iter().all(|allowed| allowed.expires) {
+                error.message += "; add an expiration, in text as `[expiration:2030-01-01T00:00:00Z]`";
             }
             return Err(error);
         }

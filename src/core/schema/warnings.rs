@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::validate::SchemaViolation;
-use super::{Member, Position, Rewrite, Schema};
+use super::{AllowedSubject, Definition, Member, Position, Relation, Rewrite, Schema};
+use crate::model::RelationName;
 
 /// The maximum number of warnings about one schema.
 const MAX_WARNINGS: usize = 100;
@@ -19,36 +20,32 @@ pub struct SchemaWarning {
     pub message: String,
 }
 
-/// Finds arrows whose target exists on none of the types on their left. Some types may lack it: they contribute nothing.
-pub(super) fn arrows_without_target(schema: &Schema) -> Vec<SchemaViolation> {
+/// Finds the parts of permissions that are probably mistakes.
+pub(super) fn doubtful_parts(schema: &Schema) -> Vec<SchemaViolation> {
     let mut found = Vec::new();
     for definition in schema.definitions.values() {
         for (name, member) in &definition.members {
             let Member::Permission(permission) = member else { continue };
-            for (part, leaf) in permission.rewrite.leaves().into_iter().enumerate() {
-                let Rewrite::Arrow { tupleset, target, .. } = leaf else { continue };
-                let Some(Member::Relation(left)) = definition.members.get(tupleset) else { continue };
-                let types: BTreeSet<&str> = left.allowed.iter().map(|it| it.subject.subject_type().as_str()).collect();
-                if types.iter().any(|of| schema.member(of, target.as_str()).is_some()) {
-                    continue;
-                }
-                let shown: Vec<String> = types.iter().take(SHOWN_TYPES).map(|of| format!("`{of}`")).collect();
-                let more = if types.len() > SHOWN_TYPES { ", …" } else { "" };
-                let message = format!(
-                    "the arrow from `{tupleset}` to `{target}` in `{}#{name}` finds nobody: `{target}` is no relation or \
-                     permission of {}{more}; correct the name, or define it there",
-                    definition.name,
-                    shown.join(" or "),
-                );
-                let (definition, member, source_code) = (definition.name.clone(), name.clone(), String::new());
-                found.push(SchemaViolation {
-                    definition,
-                    member,
+            let leaves = permission.rewrite.leaves();
+            let named =
+                |leaf: &&Rewrite| if let Rewrite::Computed(it) = leaf { relation(definition, it) } else { None };
+            let subjects: BTreeSet<&str> = leaves.iter().filter_map(named).flat_map(subject_types).collect();
+            for (part, leaf) in leaves.into_iter().enumerate() {
+                let message = if let Rewrite::Arrow { tupleset, target, .. } = leaf {
+                    arrow_without_target(schema, (definition, name), tupleset, target)
+                } else if let Rewrite::Computed(operand) = leaf {
+                    forgotten_arrow(schema, (definition, name), operand, &subjects)
+                } else {
+                    None
+                };
+                found.extend(message.map(|message| SchemaViolation {
+                    definition: definition.name.clone(),
+                    member: name.clone(),
                     part: Some(part),
                     message,
-                    source_code,
+                    source_code: String::new(),
                     details: Vec::new(),
-                });
+                }));
                 if found.len() == MAX_WARNINGS {
                     return found;
                 }
@@ -56,6 +53,56 @@ pub(super) fn arrows_without_target(schema: &Schema) -> Vec<SchemaViolation> {
         }
     }
     found
+}
+
+fn relation<'a>(definition: &'a Definition, name: &RelationName) -> Option<&'a Relation> {
+    if let Member::Relation(relation) = definition.members.get(name)? { Some(relation) } else { None }
+}
+
+fn subject_types(relation: &Relation) -> impl Iterator<Item = &str> {
+    relation.allowed.iter().map(|it| it.subject.subject_type().as_str())
+}
+
+/// An arrow whose target exists on none of the types on its left. Some types may lack it: they contribute nothing.
+fn arrow_without_target(
+    schema: &Schema,
+    (definition, name): (&Definition, &RelationName),
+    tupleset: &RelationName,
+    target: &RelationName,
+) -> Option<String> {
+    let types: BTreeSet<&str> = subject_types(relation(definition, tupleset)?).collect();
+    if types.iter().any(|of| schema.member(of, target.as_str()).is_some()) {
+        return None;
+    }
+    let shown: Vec<String> = types.iter().take(SHOWN_TYPES).map(|of| format!("`{of}`")).collect();
+    let more = if types.len() > SHOWN_TYPES { ", …" } else { "" };
+    Some(format!(
+        "the arrow from `{tupleset}` to `{target}` in `{}#{name}` finds nobody: `{target}` is no relation or permission of \
+         {}{more}; correct the name, or define it there",
+        definition.name,
+        shown.join(" or "),
+    ))
+}
+
+/// `view = viewer + folder` for `folder->view`: an operand that has only objects of one type, with a permission of the same
+/// name, beside operands whose `subjects` have no relations at all, as users mostly have none.
+fn forgotten_arrow(
+    schema: &Schema,
+    (definition, name): (&Definition, &RelationName),
+    operand: &RelationName,
+    subjects: &BTreeSet<&str>,
+) -> Option<String> {
+    let [only] = relation(definition, operand)?.allowed.as_slice() else { return None };
+    let AllowedSubject::Direct(of) = &only.subject else { return None };
+    let is_bare = |of: &&str| schema.definitions.get(*of).is_some_and(|it| it.members.is_empty());
+    let is_permission = matches!(schema.member(of.as_str(), name.as_str())?, Member::Permission(_));
+    (is_permission && subjects.iter().any(is_bare)).then(|| {
+        format!(
+            "`{operand}` in `{}#{name}` gives the permission to the `{of}` itself, and to nobody who has `{name}` on it; did \
+             you mean `{operand}->{name}`?",
+            definition.name
+        )
+    })
 }
 
 #[cfg(test)]
@@ -79,6 +126,26 @@ mod tests {
                         of `folder` or `user`; correct the name, or define it there";
         assert_eq!(found[0], (5, 34, expected.to_owned()));
         assert_eq!((found.len(), found[1].0, found[1].1), (2, 6, 19), "in the order of the text");
+    }
+
+    #[test]
+    fn an_arrow_that_was_forgotten_is_proposed() {
+        let found = |view: &str| {
+            let text = format!(
+                "definition user {{}}\ndefinition ward {{ relation nurse: user\npermission view = nurse }}\n\
+                 definition record {{ relation ward: ward\nrelation doctor: user\nrelation team: ward#view\n\
+                 permission view = {view} }}"
+            );
+            spicedb::warnings(&text, &spicedb::parse(&text).expect("valid"))
+        };
+        let forgotten = found("doctor + ward");
+        assert!(
+            matches!(&forgotten[..], [one] if one.message.ends_with("did you mean `ward->view`?")),
+            "{forgotten:?}"
+        );
+        for meant in ["doctor + ward->view", "doctor + team", "ward"] {
+            assert_eq!(found(meant), [], "{meant}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::caveat::{Caveat, CompileError, ParameterType, ValueType};
 use crate::model::{CaveatName, RelationName, TypeName, limits};
 use crate::schema::error::quoted;
 use crate::schema::validate::{MAX_PATTERNS_BYTES, SchemaViolation, find_faults};
-use crate::schema::warnings::{SchemaWarning, arrows_without_target};
+use crate::schema::warnings::{SchemaWarning, doubtful_parts};
 use crate::schema::{
     AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Member, Permission, Relation, Rewrite, Schema,
     SchemaError,
@@ -56,7 +56,7 @@ pub fn parse_unjudged(text: &str) -> Result<Schema, SchemaError> {
 /// The warnings about `schema`, which was read from `text`, in the order of the text.
 #[must_use]
 pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
-    let found = arrows_without_target(schema);
+    let found = doubtful_parts(schema);
     // A schema keeps no positions, so only one with warnings is compiled again.
     let Some(Ok((compiler, _))) = (!found.is_empty()).then(|| compile(text)) else { return Vec::new() };
     let located = found.into_iter().map(|fault| {

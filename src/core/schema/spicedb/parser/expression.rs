@@ -106,7 +106,11 @@ impl Parser<'_> {
             let kind = match self.current.text {
                 "any" => ArrowKind::Any,
                 "all" => ArrowKind::All,
-                _ => return Err(self.unexpected("`any` or `all`")),
+                _ => {
+                    let mut error = self.unexpected("`any` or `all`");
+                    error.message += "; to follow a relation, write `->` instead of `.`";
+                    return Err(error);
+                }
             };
             self.advance()?;
             self.expect(TokenKind::LeftParen)?;
