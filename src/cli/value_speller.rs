@@ -10,7 +10,7 @@ use crate::schema::{Schema, spicedb};
 use crate::wire::authzed::v1::ReadSchemaRequest;
 
 /// Escapes the value of `tuple` if it is still plain, and `schema` has an attribute there.
-fn spell(schema: &Schema, tuple: &mut Tuple) {
+pub(super) fn spell(schema: &Schema, tuple: &mut Tuple) {
     let key = &mut tuple.key;
     if schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_some()
         && let Some(id) = spelled(&key.subject)

@@ -110,6 +110,21 @@ async fn a_store_of_openfga_reads_its_tools_files_and_speaks_its_language() {
 }
 
 #[tokio::test]
+async fn a_dry_run_lists_every_fault_and_writes_nothing() {
+    let desk = Desk::new();
+    let schema = "use expiration\ndefinition user {}\ndefinition doc { relation guest: user with expiration }";
+    desk.done("k", &format!("schema write {}", desk.file("s.zed", schema))).await;
+    let table = "resource;relation;subject;expires_at\ndoc:1;guest;user:a;31.12.2099\ndoc:2;guest;user:a;31.12.99\n\
+                 doc:3;gest;user:a;31.12.2099\ndoc:4;guest;user:a;\ndoc:5;guest;user:a;2099-01-01\n";
+    let ran = desk.run("k", &format!("relationship import {} --dry-run", desk.file("guests.csv", table))).await;
+    assert!(ran.code == Some(2) && ran.out.starts_with("2 relationships can be imported"), "{ran:?}");
+    for expected in ["line 3: the year", "line 4: relation/permission `gest`", "; add an expiration", "has 3 faults"] {
+        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
+    }
+    assert_eq!(desk.run("k", "relationship read --resource-type doc").await.out, "");
+}
+
+#[tokio::test]
 async fn a_backup_for_spicedb_has_a_new_line_before_each_closing_brace() {
     let desk = Desk::new();
     desk.done("here", &format!("schema write {}", desk.file("s.zed", SCHEMA))).await;

@@ -33,7 +33,7 @@ Examples:
   quorate relationship import relationships.txt
   quorate relationship import relationships.txt --skip 120000   continue an interrupted import
   quorate relationship read --subject-type user | quorate relationship import -
-  quorate relationship import readers.csv
+  quorate relationship import readers.csv --dry-run             list what is wrong, and write nothing
 
 One relationship per line, optionally followed by a caveat and an expiration:
   document:readme#viewer@user:emil
@@ -43,8 +43,8 @@ One relationship per line, optionally followed by a caveat and an expiration:
 An expiration without a time zone is in UTC. Blank lines and lines that begin with // or # are skipped. Other formats \
 are detected: the output of `relationship read --json`, the `relationships` of a validation file (up to 16 MiB), a \
 backup of zed, and tables (CSV) with the columns resource_type, resource_id, relation, subject_type, subject_id and, \
-if needed, subject_relation, caveat_name, caveat_context, expires_at. The tuple files of OpenFGA's tools can be \
-imported as well.
+if needed, subject_relation, caveat_name, caveat_context, expires_at (also as 2030-12-31 18:00 or 31.12.2030). The \
+tuple files of OpenFGA's tools can be imported as well.
 A file is not one transaction: the lines before a wrong line are written. If several lines describe the same \
 relationship, the last one counts. Importing a file again is safe, but it restores relationships that were deleted since. \
 A batch with an unknown outcome is sent again with the same idempotency key, and takes effect once.";
@@ -70,11 +70,17 @@ pub(super) struct ImportArgs {
     /// Writes in flight at the same time
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
     in_flight: u8,
+    /// Only list the lines that cannot be read, or that the schema refuses; write nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result<Exit, Failure> {
+    if args.dry_run {
+        return super::import_check::run(connection, format::open(&args.file, args.format, args.skip)?).await;
+    }
     let written = &WrittenRange::of(&WriteKey::random());
     let cluster = written.tag(&args.reason.give(connection)).open(TIMEOUT)?;
     let RelationshipFile { records, size, unit } = format::open(&args.file, args.format, args.skip)?;
@@ -236,6 +242,7 @@ mod tests {
             skip: 0,
             batch: 1000,
             in_flight: 8,
+            dry_run: false,
             reason: ReasonArgs::default(),
         };
         for (has_begun, is_written) in [(false, false), (true, true)] {

@@ -7,6 +7,7 @@ mod filter;
 mod format;
 mod import;
 mod import_batches;
+mod import_check;
 mod import_stats;
 mod log;
 mod narrow;

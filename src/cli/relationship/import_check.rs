@@ -1,0 +1,68 @@
+//! `quorate relationship import --dry-run`: reads a file, judges each relationship by the store's schema, and writes nothing.
+
+use serde_json::json;
+
+use super::format::RelationshipFile;
+use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::line_reader::{LineError, Records as _};
+use crate::cli::output::{counted, note, print_line};
+use crate::cli::value_speller::spell;
+use crate::schema::{Schema, openfga, spicedb};
+use crate::wire::authzed::v1::ReadSchemaRequest;
+
+/// The file is read up to this many faults.
+const MOST_FAULTS: usize = 100;
+
+pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> Result<Exit, Failure> {
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
+    let schema = spicedb::parse(&text).or_else(|_| openfga::parse(&text));
+    let schema = schema.map_err(|error| Failure::new(format!("the store's schema cannot be read: {error}")))?;
+    let judged = tokio::task::spawn_blocking(move || judge(&schema, file)).await;
+    let (valid, faults) = judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
+    if connection.json {
+        print_line(json!({ "valid": valid, "faults": faults }))?;
+    } else {
+        faults.iter().for_each(note);
+        print_line(format_args!(
+            "{} can be imported; nothing was written",
+            counted(valid, "relationship", "relationships")
+        ))?;
+    }
+    match faults.len() {
+        0 => Ok(Exit::Done),
+        MOST_FAULTS => Err(Failure::usage(format!("stopped after {MOST_FAULTS} faults"))),
+        count => Err(Failure::usage(format!("the file has {}", counted(count as u64, "fault", "faults")))),
+    }
+}
+
+/// The number of valid relationships, and what is wrong with the others.
+fn judge(schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> (u64, Vec<String>) {
+    let (mut valid, mut faults) = (0, Vec::new());
+    while faults.len() < MOST_FAULTS {
+        match records.next() {
+            Ok(None) => break,
+            Ok(Some((line, mut tuple))) => {
+                spell(schema, &mut tuple);
+                match schema.check_tuple(&tuple) {
+                    Ok(()) => valid += 1,
+                    Err(error) => faults.push(format!("{unit} {line}: {error}")),
+                }
+            }
+            Err(error) => {
+                let fault = error.to_string();
+                // A reader that has lost its place would repeat itself.
+                if faults.last() == Some(&fault) {
+                    break;
+                }
+                faults.push(fault);
+                if !matches!(error, LineError::Reference { .. } | LineError::Record { .. } | LineError::Numbered { .. })
+                {
+                    break;
+                }
+            }
+        }
+    }
+    (valid, faults)
+}
