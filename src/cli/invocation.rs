@@ -18,7 +18,7 @@ use super::failure::{Exit, Failure};
 use super::help_text::{laid_out, without_widows};
 use super::interrupt::tell_at_the_end;
 use super::output::note;
-use super::typos::{in_order, pasted_option};
+use super::typos::{in_order, misspelt_variables, pasted_option};
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -34,8 +34,14 @@ impl Invocation {
     pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Self, ExitCode> {
         let words: Vec<OsString> = words.into_iter().collect();
         let json = asks_for_json(&words);
-        let words = moved_behind(&Cli::command(), words);
-        let mut command = laid_out(without_empty_variables(Cli::command()));
+        let command = Cli::command();
+        let words = moved_behind(&command, words);
+        if !json {
+            for warning in misspelt_variables(&command, std::env::vars_os().map(|(name, _)| name)) {
+                note(format_args!("warning: {warning}"));
+            }
+        }
+        let mut command = laid_out(without_empty_variables(command));
         // First: such a word may pass for the name of a file, and the command would run without the option.
         if let Some(message) = pasted_option(&command, &words) {
             return Err(tell(&clap::Error::raw(ErrorKind::UnknownArgument, message + "\n").with_cmd(&command), json));

@@ -1,5 +1,6 @@
 //! Finds what somebody meant by a command line that is wrong. It is only proposed, never run.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use clap::Command;
@@ -19,6 +20,26 @@ fn has_option(command: &Command, name: &str) -> bool {
     name == "help"
         || command.get_arguments().any(|argument| argument.get_long() == Some(name))
         || command.get_subcommands().any(|inner| has_option(inner, name))
+}
+
+/// A warning for each of the variables `names` that `command` does not know, but that is almost one that is not set.
+/// Others may belong to somebody else: Kubernetes sets many that begin with the name of a service.
+pub(super) fn misspelt_variables(command: &Command, names: impl Iterator<Item = OsString>) -> Vec<String> {
+    let mut known = BTreeSet::new();
+    variables(command, &mut known);
+    let names: BTreeSet<String> = names.filter_map(|name| name.into_string().ok()).collect();
+    let warning = |name: &String| {
+        let most_edits = if name.strip_prefix("QUORATE_")?.len() < 8 { 1 } else { 2 };
+        let nearest = known.iter().map(|known| (strsim::damerau_levenshtein(known, name), *known)).min()?;
+        (nearest.0 <= most_edits && !names.contains(nearest.1))
+            .then(|| format!("{name} is ignored; did you mean {}?", nearest.1))
+    };
+    names.iter().filter_map(warning).collect()
+}
+
+fn variables<'a>(command: &'a Command, known: &mut BTreeSet<&'a str>) {
+    known.extend(command.get_arguments().filter_map(|argument| argument.get_env()?.to_str()));
+    command.get_subcommands().for_each(|inner| variables(inner, known));
 }
 
 /// Three neighbouring words in the order in which `command` takes them, or joined to a relationship. Other tools want
@@ -50,6 +71,14 @@ mod tests {
 
     fn words(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn only_a_variable_that_is_almost_known_gets_a_warning() {
+        let names =
+            "QUORATE_AUDIT_REQUIERD QUORATE_KEY QUORATE_KEYS QUORATE_PORT QUORATE_SERVICE_HOST QUORATE_SEED PATH";
+        let warnings = misspelt_variables(&Cli::command(), words(names).into_iter());
+        assert_eq!(warnings, ["QUORATE_AUDIT_REQUIERD is ignored; did you mean QUORATE_AUDIT_REQUIRED?"]);
     }
 
     #[test]
