@@ -86,7 +86,10 @@ fn open(path: &Path) -> io::Result<File> {
 
 impl LineFile {
     fn open(path: PathBuf, most_bytes: u64, keep: u32) -> io::Result<Self> {
-        let file = open(&path)?;
+        let file = open(&path).map_err(|error| {
+            let remedy = if error.kind() == io::ErrorKind::NotFound { "; create its folder" } else { "" };
+            io::Error::new(error.kind(), format!("{}: {error}{remedy}", path.display()))
+        })?;
         // A process that was killed while writing may have left an incomplete line.
         let torn = ends_within_a_line(&path);
         Ok(Self { path, most_bytes, keep, file, torn })

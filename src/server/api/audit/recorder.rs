@@ -296,7 +296,7 @@ impl CallOutcome {
         let outcome = match loaded {
             _ if is_unknown => Outcome::Unknown,
             Some(count) if count != "0" => Outcome::Partly,
-            Some(_) | None if is_plain => Outcome::Refused,
+            Some(_) | None if is_plain || status.message().starts_with("nothing was changed") => Outcome::Refused,
             Some(_) | None => Outcome::Failed,
         };
         Self { outcome, code: code_name(status.code()), reason }
@@ -549,6 +549,7 @@ mod tests {
         for (code, is_plain, expected) in cases {
             assert_eq!(of(Error::new(code, "why"), is_plain).outcome, expected, "{code:?}");
         }
+        assert_eq!(of(Error::new(ErrorCode::Unavailable, "nothing was changed: why"), false).outcome, Outcome::Refused);
         let stopped = |loaded: u64| Error::new(ErrorCode::AlreadyExists, "why").with("relationships_loaded", loaded);
         assert_eq!(of(stopped(0), true).outcome, Outcome::Refused);
         let partly = CallOutcome {
