@@ -1,5 +1,8 @@
 """What a check costs a node with a token, beside one with a key: the same load with each in turn, and the medians of the node's
-processor time for a check. The token is signed with RSA, and as long as one of Okta. Exits with 1 if it costs over 5 % more.
+processor time for a check. The token is signed with RSA, and as long as one of Okta.
+
+HTTP/2 has to decode each byte of a header, and the generator sends all of them with each call. So there are two keys: an ordinary
+one, and one that is as long as the token. The program exits with 1 if the token costs over 5 % more than that one.
 
 Usage: tokens.py QUORATE [--rounds 15]. Standard library only. Needs openssl.
 """
@@ -71,18 +74,19 @@ def main() -> int:
         token, keys = signed_token(folder), folder / "keys.toml"
         keys.write_text(KEY_FILE)
         key = output(binary, "key", "create", "documents", "--scope", "read", "--append-to", str(keys)).decode().strip()
+        long_key = "k" + token[:0:-1].replace(".", "-")
         node = Voters(folder, binary, 1, 86_400_000)
-        node.flags += ["--key-file", str(keys)]
+        node.flags += ["--key-file", str(keys), "--key", long_key]
         try:
             node.form()
             cost(node, KEY)
-            rounds = [(cost(node, key, "--no-load"), cost(node, token, "--no-load")) for _ in range(arguments.rounds)]
+            rounds = [[cost(node, one, "--no-load") for one in (key, long_key, token)] for _ in range(arguments.rounds)]
         finally:
             node.end()
-    by_key, by_token = map(statistics.median, zip(*rounds))
-    low, ratio, high = statistics.quantiles([with_token / with_key for with_key, with_token in rounds])
-    print(f"a key: {by_key:.1f} µs; a token of {len(token)} bytes: {by_token:.1f} µs")
-    print(f"ratio {ratio:.3f}; half of the rounds between {low:.3f} and {high:.3f}")
+    print(f"a token of {len(token)} bytes: {statistics.median(costs[-1] for costs in rounds):.1f} µs")
+    for at, title in enumerate(("an ordinary key", "a key as long as the token")):
+        low, ratio, high = statistics.quantiles([costs[-1] / costs[at] for costs in rounds])
+        print(f"{ratio:.3f} times {title}; half of the rounds between {low:.3f} and {high:.3f}")
     return 0 if ratio <= MOST else 1
 
 

@@ -136,9 +136,15 @@ impl HeaderBlock {
     /// Parses the next bytes, and turns a list in the authority into a valid one. Returns whether the bytes were
     /// understood.
     pub(super) fn pass(&mut self, bytes: &mut [u8]) -> bool {
-        for byte in bytes {
-            let Some(next) = self.0.step(byte) else { return false };
-            self.0 = next;
+        let mut at = 0;
+        while at < bytes.len() {
+            // Of other values, only the last byte changes the state. A token has hundreds.
+            if let HeaderState::Value { left, of: FieldKind::Other } = &mut self.0 {
+                let skipped = (*left).min(bytes.len() - at) - 1;
+                (*left, at) = (*left - skipped, at + skipped);
+            }
+            let Some(next) = self.0.step(&mut bytes[at]) else { return false };
+            (self.0, at) = (next, at + 1);
         }
         true
     }
