@@ -89,7 +89,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
             problem.code == ProblemKind::StatesDiffer.code()
                 || (problem.code == ProblemKind::NodeWarns.code() && answers)
         };
-        for problem in problems.iter().filter(|problem| !is_shown(problem)) {
+        let mut listed: Vec<&Problem> = problems.iter().filter(|problem| !is_shown(problem)).collect();
+        // Mostly it follows from a node that does not answer.
+        listed.sort_by_key(|problem| problem.code == ProblemKind::NoReserve.code());
+        for problem in listed {
             note(format_args!("problem: {}", problem_text(problem)));
         }
     }

@@ -64,7 +64,11 @@ async fn connect(config: &NodeConfig) -> Result<Channel, Failure> {
             endpoint.connect_with_connector(connector).await
         }
     };
-    connected.map_err(|error| failed(&error))
+    // "transport error" alone does not say what to check.
+    connected.map_err(|error| {
+        let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+        failed(&causes.last().unwrap_or(&error))
+    })
 }
 
 /// The address at which this machine can reach its own listener.

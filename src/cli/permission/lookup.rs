@@ -1,5 +1,6 @@
 //! `quorate permission lookup-resources`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use crate::cli::connection::ConnectionArgs;
 use crate::cli::consistency::ConsistencyArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::Interrupt;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, note};
 use crate::cli::permission::ContextArgs;
 use crate::cli::relationship_syntax::{
     object_to_wire, parse_object, parse_relation, parse_subject, parse_subject_kind, parse_type, subject_to_wire,
@@ -103,6 +104,9 @@ async fn print_stream<T>(
         show(&mut output, found)?;
     }
     output.flush()?;
+    if left == 0 && std::io::stderr().is_terminal() {
+        note("stopped at --limit; there may be more");
+    }
     Ok(Exit::Done)
 }
 
