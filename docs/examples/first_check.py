@@ -15,6 +15,7 @@ from authzed.api.v1 import (
     CheckPermissionRequest,
     CheckPermissionResponse,
     Consistency,
+    LookupResourcesRequest,
     ObjectReference,
     Relationship,
     RelationshipUpdate,
@@ -23,6 +24,7 @@ from authzed.api.v1 import (
     WriteRelationshipsRequest,
     WriteSchemaRequest,
 )
+from authzed.api.v1.permission_service_pb2 import LOOKUP_PERMISSIONSHIP_HAS_PERMISSION
 from grpcutil import insecure_bearer_token_credentials
 
 ENDPOINTS = os.environ.get("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
@@ -67,8 +69,20 @@ def readable(ids, subject):
     return [id for id, pair in zip(ids, pairs) if pair.item.permissionship == allowed]
 
 
+# A page of all reports that the subject may read, and the cursor of the next one, if there may be one.
+def page(subject, cursor=None, size=20):
+    request = LookupResourcesRequest(
+        resource_object_type="report", permission="read", subject=subject, optional_limit=size, optional_cursor=cursor
+    )
+    found = list(client.LookupResources(request, timeout=5))
+    ids = [one.resource_object_id for one in found if one.permissionship == LOOKUP_PERMISSIONSHIP_HAS_PERMISSION]
+    return ids, found[-1].after_result_cursor if len(found) == size else None
+
+
 client.WriteSchema(WriteSchemaRequest(schema=SCHEMA), timeout=5)
 granted = may_read(change(RelationshipUpdate.Operation.OPERATION_TOUCH))
 listed = ",".join(readable([f"q{number}" for number in range(50)], ada))
+first, cursor = page(ada, size=1)
+assert first == ["q1"] and page(ada, cursor, size=1) == ([], None)
 revoked = may_read(change(RelationshipUpdate.Operation.OPERATION_DELETE))
 print(f"granted: {granted}, readable: {listed}, revoked: {revoked}".lower())
