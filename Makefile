@@ -53,12 +53,17 @@ ALL ?=
 # tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
 BINARIES = cargo build --locked --workspace --bins --test tidy
 
+# The modules of tests/integration that `make test` runs; `make test-slow` runs all others.
+API_TESTS = api_errors:: api_keys:: authzen:: conformance:: delete_by_filter:: first_steps:: openfga:: openfga_command:: \
+	read_after_write:: serve_testing:: validate:: zookies::
+
 # Cargo keeps to itself what build scripts of dependencies warn of; this one costs a quarter of an hour, so it is shown.
 SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs -r \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
 .NOTPARALLEL:
-.PHONY: run build dist test test-format test-lint test-build test-rust test-clients test-console test-migrate test-deploy test-regions test-deny test-dist
+.PHONY: run build dist test test-format test-lint test-build test-units test-api test-clusters test-sim test-clients test-console
+.PHONY: test-migrate test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
 .PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
 .PHONY: edges scim tokens growth size bench-etcd bench packages-bench
@@ -78,13 +83,14 @@ build: packages
 dist: packages-dist build
 	deploy/dist/make "$(CARGO_TARGET_DIR)/release/quorate" dist
 
-## test: formatting, lints, all tests in Rust, official clients and a browser against live clusters
+## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@.ci/parts test-format test-python test-build test-rust test-clients test-console
+	@.ci/parts test-format test-python test-build test-units test-api test-clients
 
-## test-slow: what takes long and seldom finds something after a small change: dependencies, a migration from SpiceDB, the files
-## of deploy/, distant nodes, and a short chaos run
+## test-slow: what mostly waits, and seldom finds something after a small change: clusters under faults, edges and connectors, the
+## simulation, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
 test-slow: packages-test
+	@.ci/parts test-clusters test-sim test-console
 	@.ci/parts test-deny beside test-migrate test-deploy then test-regions chaos
 
 # Lints while it compiles. `cargo clippy` would read all dependencies and our own crates in a pass of its own, which takes ten minutes.
@@ -106,10 +112,20 @@ test-build: packages-test
 	$(BINARIES)
 	$(SLOW)
 
-test-rust: packages-test
+# Of `cargo test --workspace`, this leaves out the targets `integration` and `sim`, which follow.
+test-units: packages-test
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		cargo test --locked --workspace
+		cargo test --locked --workspace --lib --bins --test script --test tidy
+
+test-api: packages-test
+	cargo test --locked --workspace --test integration -- $(API_TESTS)
+
+test-clusters: packages-test
+	cargo test --locked --workspace --test integration -- $(addprefix --skip ,$(API_TESTS))
+
+test-sim: packages-test
+	cargo test --locked --workspace --test sim
 
 test-clients: packages-test
 	$(BINARIES)
