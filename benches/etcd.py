@@ -25,15 +25,16 @@ from side_by_side import Cluster, started
 
 MARK = "etcd"
 TUPLES, ETCD_KEYS, LOADED = 100_000, 20_000, 1_000_000
-# Title, and words for `quorate bench`. At a follower: of Quorate, and of etcd.
+# Title, and words for `quorate bench`. At a follower: of Quorate, and of etcd. Reads come first: after many writes, those of etcd
+# cost twice as much.
 ROWS = [
-    ("a write, 1 client", "--workload write --clients 1"),
-    ("a write, 64 clients", "--workload write --clients 64"),
-    ("a write, 1,000 clients", "--workload write --clients 1000"),
     ("a linearizable read, 1 client", "--workload flat --consistency full --clients 1"),
     ("a linearizable read, 64 clients", "--workload flat --consistency full"),
     ("a linearizable read at a follower, 64 clients", "--workload flat --consistency full"),
     ("a read of what the node has", "--workload flat"),
+    ("a write, 1 client", "--workload write --clients 1"),
+    ("a write, 64 clients", "--workload write --clients 64"),
+    ("a write, 1,000 clients", "--workload write --clients 1000"),
 ]
 FILL = "--workload flat --clients 1 --seconds 1"
 PATIENCE_S = 600
