@@ -90,7 +90,7 @@ fn request_of(store: StoreId, ask: Ask) -> Request {
                     (written.zookie, written.replayed, None, None)
                 }
                 Ask::Delete(delete) => {
-                    let deleted = services.delete_tuples(call, delete).await?;
+                    let deleted = services.delete_tuples(call, *delete).await?;
                     (deleted.zookie, deleted.replayed, Some(deleted.count), deleted.cursor)
                 }
             };
@@ -161,7 +161,7 @@ impl Clients {
                 self.common.lock().tokens.push(zookie);
                 let mut board = self.board.lock();
                 if let (Ask::Delete(delete), Some(cursor)) = (ask, cursor) {
-                    board.unfinished.push((delete.clone(), cursor));
+                    board.unfinished.push((DeleteTuples::clone(delete), cursor));
                 }
                 Ok(Acknowledged { index: zookie.revision.index(), replayed, count })
             }

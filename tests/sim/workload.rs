@@ -27,7 +27,7 @@ const SCHEMAS: [(&str, bool, &str); 4] = [
 #[derive(Debug, Clone)]
 pub enum Ask {
     Write(WriteTuples),
-    Delete(DeleteTuples),
+    Delete(Box<DeleteTuples>),
     Schema(WriteSchema),
 }
 
@@ -115,7 +115,7 @@ pub fn any_schema(rng: &mut StdRng, op: u64) -> Ask {
 pub fn any_change(rng: &mut StdRng, op: u64, time: u64) -> Ask {
     let ask = match rng.random_range(0..100) {
         0..4 => any_schema(rng, op),
-        4..16 => Ask::Delete(any_delete(rng, op)),
+        4..16 => Ask::Delete(Box::new(any_delete(rng, op))),
         _ => Ask::Write(any_write(rng, op, time)),
     };
     ask.with_key(any_name(rng, op))
@@ -192,7 +192,7 @@ pub fn renewal(op: u64, user: u32, ends: u64) -> Ask {
 /// The next step of a deletion that stopped at its limit, numbered `op`.
 pub fn next_step(rng: &mut StdRng, op: u64, (delete, cursor): (DeleteTuples, String)) -> Ask {
     let (cursor, metadata_json) = (Some(cursor), mark(op));
-    Ask::Delete(DeleteTuples { cursor, metadata_json, ..delete }).with_key(any_name(rng, op))
+    Ask::Delete(Box::new(DeleteTuples { cursor, metadata_json, ..delete })).with_key(any_name(rng, op))
 }
 
 fn any_preconditions(rng: &mut StdRng) -> Vec<Precondition> {
