@@ -222,7 +222,8 @@ impl State {
     /// Approximate bytes of the relationships, without their ids' texts and tables.
     pub(super) fn relationship_bytes(&self) -> usize {
         // What was loaded will take about as much in the trees.
-        let loaded = self.loaded.entries.len() * LOADED_BYTES + self.unsorted.len() * LOADED_BYTES / 2;
+        let unsorted = self.by_resource.len() - self.by_subject.len();
+        let loaded = self.loaded.entries.len() * LOADED_BYTES + unsorted * LOADED_BYTES / 2;
         self.by_resource.bytes() + self.by_subject.bytes() + self.qualified_bytes + loaded
     }
 }
