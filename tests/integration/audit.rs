@@ -117,8 +117,8 @@ async fn each_change_has_a_line_when_it_is_answered() {
     client.snapshot().await.unwrap();
     assert_has(&last(&path, "/Snapshot"), json!({ "outcome": "done" }));
     client.promote(99).await.expect_err("no such node");
-    let failed = json!({ "what": { "node_id": 99 }, "outcome": "failed", "reason": "UNKNOWN_NODE" });
-    assert_has(&last(&path, "/Promote"), failed);
+    let refused = json!({ "what": { "node_id": 99 }, "outcome": "refused", "reason": "UNKNOWN_NODE" });
+    assert_has(&last(&path, "/Promote"), refused);
     assert!(!fs::read_to_string(&path).unwrap().contains(KEY), "a key in the audit log");
 }
 
