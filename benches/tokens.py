@@ -1,8 +1,8 @@
 """What a check costs a node with a token, beside one with a key: the same load with each in turn, and the medians of the node's
 processor time for a check. The token is signed with RSA, and as long as one of Okta.
 
-HTTP/2 has to decode each byte of a header, and the generator sends all of them with each call. So there are two keys: an ordinary
-one, and one that is as long as the token. The program exits with 1 if the token costs over 5 % more than that one.
+HTTP/2 has to decode each byte of a header, and the generator sends all of them with each call. So a key that is as long as the token
+shows what the length costs. The program exits with 1 if the token costs over 5 % more than an ordinary key.
 
 Usage: tokens.py QUORATE [--rounds 15]. Standard library only. Needs openssl.
 """
@@ -87,7 +87,7 @@ def main() -> int:
     for at, title in enumerate(("an ordinary key", "a key as long as the token")):
         low, ratio, high = statistics.quantiles([costs[-1] / costs[at] for costs in rounds])
         print(f"{ratio:.3f} times {title}; half of the rounds between {low:.3f} and {high:.3f}")
-    return 0 if ratio <= MOST else 1
+    return 0 if statistics.median(costs[-1] / costs[0] for costs in rounds) <= MOST else 1
 
 
 if __name__ == "__main__":

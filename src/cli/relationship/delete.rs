@@ -44,8 +44,8 @@ For a single relationship, the output says whether it existed. Several relations
 ones are ignored.
 
 With a filter, the command shows how many relationships match and asks before it deletes them; --yes deletes without \
-asking. Up to 100,000 are deleted in one write, which can hold up other requests for a second or two. More, or any number \
-with --in-steps, are deleted in small writes that hold up nobody. If that is interrupted, repeat the command to delete the rest. \
+asking. Up to 100,000 are deleted in one write, which can hold up other requests for seconds. More, or any number \
+with --in-steps, are deleted in small writes. If that is interrupted, repeat the command to delete the rest. \
 The command prints the zookie of before, and how to take the deletion back.
 
 If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each \
@@ -83,7 +83,7 @@ pub(super) struct DeleteArgs {
     /// Delete all but the relationships that follow a source, and name these
     #[arg(long, conflicts_with = "idempotency_key")]
     skip_owned: bool,
-    /// Delete in many small writes, which hold up no other request, instead of all or nothing
+    /// Delete in many small writes, between which others are served, instead of all or nothing
     #[arg(long, conflicts_with_all = ["relationships", "skip_owned"])]
     in_steps: bool,
     #[command(flatten)]

@@ -3,8 +3,9 @@
 //!
 //! Each table is compared from both sides, page by page: the rows of the cluster are looked for in the database, which
 //! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those that
-//! are missing; those that the first side has met need no second look. What seems to differ goes to the writer of the stream, which judges it again at its own position and
-//! repairs it there: see [`StreamJournal`]. So no repair brings back what the stream has just taken away.
+//! are missing; those that the first side has met need no second look. What seems to differ goes to the writer of
+//! the stream, which judges it again at its own position and repairs it there: see [`StreamJournal`]. So no repair brings
+//! back what the stream has just taken away.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;

@@ -238,11 +238,10 @@ mod tests {
             "2     no answer  yes   -     -        7 (log)  -     -         -         -     node-2:1 [31m",
             "3     follower   yes   3     12       0        80ms  -         -         bb    node-3:1 [31m",
             "",
+            "problem: 2 of 3 voters answer: the loss of one more stops writes (docs/runbook.md#the-voters-bear-no-loss)",
+            "problem: node 2 does not answer at node-2:1 [31m (docs/runbook.md#a-node-is-down)",
         ];
-        let (table, problems) = plain.split_at(expected.len());
-        assert_eq!(table, expected);
-        assert!(problems.iter().all(|line| line.starts_with("problem: ") && line.contains("runbook")), "{problems:?}");
-        assert!(problems.iter().any(|line| line.contains("node 2")), "{problems:?}");
+        assert_eq!(plain, expected);
         for (text, tone) in [("leader", Tone::Good), ("no answer", Tone::Bad), ("aa", Tone::Bad), ("bb", Tone::Bad)] {
             assert_eq!(tone_of(&lines, text), Some(&tone), "{text}");
         }
