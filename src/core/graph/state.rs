@@ -16,8 +16,6 @@ use super::relationship_kinds::{RelationshipKinds, names_of};
 const QUALIFIED_BYTES: usize = 256;
 /// Approximate bytes of a relationship in both trees.
 const LOADED_BYTES: usize = 40;
-/// The most new entries that wait for their places by subject.
-const SORTED_TOGETHER: usize = 32 << 10;
 /// Approximate bytes of an empty state.
 const EMPTY_BYTES: usize = 8 << 10;
 
@@ -35,8 +33,6 @@ pub(super) struct State {
     pub(super) kinds: Arc<RelationshipKinds>,
     pub(super) by_resource: Tree,
     pub(super) by_subject: Tree,
-    /// New entries that `by_subject` lacks until [`State::flush`].
-    unsorted: Vec<Entry>,
     /// The qualifiers of all qualified relationships, by their keys from the resource's end.
     qualified: RedBlackTreeMapSync<EntryKey, Arc<Qualifiers>>,
     /// The bytes of `qualified`.
@@ -61,7 +57,6 @@ impl State {
             kinds: Arc::default(),
             by_resource: Tree::new(),
             by_subject: Tree::new(),
-            unsorted: Vec::new(),
             qualified: RedBlackTreeMapSync::new_sync(),
             qualified_bytes: 0,
             loaded: BulkLoad::default(),
@@ -147,12 +142,10 @@ impl State {
         let resource = self.ids.number(&key.resource.object_id)?;
         let entry_key = (resource, self.ids.number(&key.subject.object.object_id)?, kind);
         let entry = Entry::new(entry_key, written_at, !qualifiers.is_empty())?;
-        let Self { ids, kinds, by_resource, .. } = self;
-        let replaced = by_resource.insert(entry, EntryOrder { order: ScanOrder::ByResource, ids, kinds });
-        self.unsorted.push(entry.turned());
-        if self.unsorted.len() >= SORTED_TOGETHER {
-            self.flush();
-        }
+        let Self { ids, kinds, by_resource, by_subject, .. } = self;
+        let sorter = |order| EntryOrder { order, ids, kinds };
+        let replaced = by_resource.insert(entry, sorter(ScanOrder::ByResource));
+        by_subject.insert(entry.turned(), sorter(ScanOrder::BySubject));
         if replaced.is_some_and(|replaced| replaced.is_qualified()) {
             self.unqualify(&entry_key);
         }
@@ -160,17 +153,6 @@ impl State {
             self.qualify(entry_key, qualifiers);
         }
         Ok(())
-    }
-
-    /// Adds the new entries to `by_subject`, sorted, so that each finds its path in the cache. Those by resource mostly arrive
-    /// side by side.
-    pub(super) fn flush(&mut self) {
-        let Self { ids, kinds, by_subject, unsorted, .. } = self;
-        // A stable sort: of two entries of one relationship, the later one counts.
-        unsorted.sort_by_key(|entry| entry.of);
-        for entry in std::mem::take(unsorted) {
-            by_subject.insert(entry, EntryOrder { order: ScanOrder::BySubject, ids, kinds });
-        }
     }
 
     /// Removes the qualifiers of a relationship.
@@ -183,7 +165,6 @@ impl State {
     /// Removes a relationship.
     pub(super) fn delete(&mut self, key: &TupleKey) -> Option<Entry> {
         let entry_key = self.entry_key(Probe::of(key), &mut ProbeHint::Unknown)?;
-        self.flush();
         let wanted = Entry::wanted(entry_key);
         let Self { ids, kinds, by_resource, by_subject, .. } = self;
         let sorter = |order| EntryOrder { order, ids, kinds };
@@ -197,7 +178,6 @@ impl State {
 
     /// Packs the relationships into as little memory as they need.
     pub(super) fn pack(&mut self) {
-        self.flush();
         let BulkLoad { mut entries, resource: _ } = std::mem::take(&mut self.loaded);
         if entries.is_empty() {
             self.by_resource = self.by_resource.packed();
@@ -222,8 +202,7 @@ impl State {
     /// Approximate bytes of the relationships, without their ids' texts and tables.
     pub(super) fn relationship_bytes(&self) -> usize {
         // What was loaded will take about as much in the trees.
-        let unsorted = self.by_resource.len() - self.by_subject.len();
-        let loaded = self.loaded.entries.len() * LOADED_BYTES + unsorted * LOADED_BYTES / 2;
+        let loaded = self.loaded.entries.len() * LOADED_BYTES;
         self.by_resource.bytes() + self.by_subject.bytes() + self.qualified_bytes + loaded
     }
 }

@@ -82,7 +82,6 @@ impl GraphWriter {
             None => ((applied, applied), 0),
         };
         self.published = true;
-        self.next.flush();
         self.graph.publish(between, count, self.next.clone());
     }
 
