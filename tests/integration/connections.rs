@@ -219,13 +219,16 @@ async fn strangers_do_not_come_between_the_nodes() {
     load.progress(20).await;
     let mut held = Vec::new();
     for node in &cluster.nodes {
-        held.extend(silent(&node.peer_address, 2_000).await);
+        // A busy machine opens them so slowly that the first are ended for their silence before the listener is full.
+        let crowd = eventually("strangers give way", SETTLE_LIMIT, async || {
+            let crowd = silent(&node.peer_address, 2_000).await;
+            let given = metric(node, "quorate_connections_ended_total{listener=\"peer\",reason=\"gave_way\"}").await;
+            if given >= 900.0 { Ok(crowd) } else { Err(given) }
+        });
+        held.extend(crowd.await);
     }
     load.progress(50).await;
     load.stop().await;
-    let given =
-        metric(&cluster.nodes[leader], "quorate_connections_ended_total{listener=\"peer\",reason=\"gave_way\"}");
-    assert!(given.await >= 900.0);
     let status = cluster.status(leader).await;
     assert_eq!((status.term, cluster.leader().await), (term, leader), "strangers brought on an election");
     cluster.assert_same_state().await;

@@ -18,7 +18,7 @@ use tokio::process::{Child, Command};
 use crate::harness::wire::authzed::{LookupResourcesRequest, RelationshipUpdate};
 use crate::harness::{
     Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, delete, eventually, exchange, filter, fully, run_at,
-    run_command, say, touch, within,
+    run_command, say, touch,
 };
 
 const SCHEMA: &str = "
@@ -295,7 +295,8 @@ async fn webhooks_and_files_are_told_once_whoever_is_killed() {
     }
 
     let request = b"GET /metrics HTTP/1.1\r\nhost: out\r\nconnection: close\r\n\r\n";
-    let text = within("the metrics", SETTLE_LIMIT, exchange(&metrics, request)).await.expect("they are served");
+    // The last round starts a writer again, maybe after everything was delivered.
+    let text = eventually("the metrics are served", SETTLE_LIMIT, async || exchange(&metrics, request).await).await;
     assert!(text.contains("quorate_out_deliveries_total") && text.contains("quorate_out_behind_seconds"), "{text}");
     let status = run_command(bench.command("status", "search.toml", &to, &["--json"]), SETTLE_LIMIT).await;
     assert!(status.code == Some(0) && status.json()["index"].as_u64() > Some(0), "{status:?}");
