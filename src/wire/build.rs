@@ -41,6 +41,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .extern_path(".google.rpc.Status", "::tonic_types::Status")
         // Sorted maps, so that a model is always written in the same way.
         .btree_map(".openfga.v1")
+        .codec_path("crate::codec::MessageCodec")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)?;
     Ok(())

@@ -4,6 +4,8 @@
 
 #![allow(missing_docs, unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 
+mod codec;
+
 /// The protocol of SpiceDB.
 pub mod authzed {
     pub mod v1 {
