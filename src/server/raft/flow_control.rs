@@ -3,13 +3,14 @@
 //! An entry commits once a majority has it on disk, and that takes far less time than applying thousands of tuples. Left to
 //! itself, an import would run at the pace of the leader, and a linearizable read on a slower follower would wait behind
 //! seconds of entries. So the leader proposes a bulk write only while few tuples of earlier ones are unapplied somewhere.
-//! Small writes never wait here.
+//! "Few" follows the measured pace, which falls as the store grows and compactions take their share. Small writes never wait here.
 //!
 //! A voter that is down, cut off or catching up must not stop the work. It is not waited for until it keeps up again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -21,12 +22,17 @@ use super::leader::LeaderWatch;
 use super::network::Peers;
 use super::state_machine::named_tuples;
 use super::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
+use crate::clock::monotonic;
 use crate::model::Revision;
 
 /// A write of at least this many tuples is a bulk write.
 const BULK_TUPLES: usize = 100;
-/// A bulk write is proposed while fewer tuples than this are unapplied. They take some tens of milliseconds to apply.
-const WINDOW_TUPLES: usize = 3_000;
+/// A bulk write is proposed while fewer tuples are unapplied than the voters apply in this time.
+const WINDOW: Duration = Duration::from_millis(50);
+/// The least window. Slow fsyncs look like a slow pace too, and writes must still be able to share one.
+const LEAST_TUPLES: usize = 1_000;
+/// The largest window: more gains no throughput, and the pace may fall at any moment.
+const MOST_TUPLES: usize = 3_000;
 /// The window grows by this many tuples for each millisecond to the most distant voter: those on their way delay no reader.
 const TUPLES_PER_MS: usize = 100;
 /// How often a voter is asked before it counts as catching up.
@@ -77,6 +83,8 @@ pub(super) struct FlowControl {
     queue: tokio::sync::Mutex<()>,
     /// The tuples of bulk writes that were proposed, and that some voter has not applied.
     unapplied: watch::Sender<usize>,
+    /// The window in tuples, by the pace of the last bulk write.
+    window: AtomicUsize,
     /// The voters that are not waited for.
     lagging: Mutex<BTreeSet<u64>>,
     /// Those of them that are being asked whether they keep up again.
@@ -87,6 +95,27 @@ pub(super) struct FlowControl {
 pub(super) struct Reservation {
     flow: Arc<FlowControl>,
     tuples: usize,
+    /// When the write was admitted, and the unapplied tuples that it had to wait for, its own included.
+    since: Instant,
+    backlog: usize,
+}
+
+impl Reservation {
+    /// Counts `tuples` instead of the number that was expected.
+    fn corrected(mut self, tuples: usize) -> Self {
+        let expected = std::mem::replace(&mut self.tuples, tuples);
+        self.backlog = self.backlog - expected + tuples;
+        self.flow.unapplied.send_modify(|unapplied| *unapplied = *unapplied - expected + tuples);
+        self
+    }
+
+    /// Ends it, since all voters that serve have applied the write, and sizes the window by how long that took.
+    fn complete(self) {
+        let took = monotonic().saturating_duration_since(self.since);
+        let tuples = self.backlog as u128 * WINDOW.as_micros() / took.as_micros().max(1);
+        let tuples = usize::try_from(tuples).unwrap_or(usize::MAX);
+        self.flow.window.store(tuples.clamp(LEAST_TUPLES, MOST_TUPLES), Ordering::Relaxed);
+    }
 }
 
 impl Drop for Reservation {
@@ -102,15 +131,15 @@ impl FlowControl {
 
     fn of(followers: Arc<dyn Followers>) -> Arc<Self> {
         let (queue, unapplied, lagging, probed) = Default::default();
-        Arc::new(Self { followers, queue, unapplied, lagging, probed })
+        Arc::new(Self { followers, queue, unapplied, window: AtomicUsize::new(MOST_TUPLES), lagging, probed })
     }
 
     /// Waits until a write of `tuples` may be proposed.
     pub(super) async fn admit(self: &Arc<Self>, tuples: usize) -> Reservation {
         let _first = self.queue.lock().await;
         let millis = usize::try_from(self.followers.distance().as_millis()).unwrap_or(usize::MAX);
-        let window = WINDOW_TUPLES.saturating_add(millis.saturating_mul(TUPLES_PER_MS));
-        self.unapplied.subscribe().wait_for(|unapplied| *unapplied < window).await.expect("the sender is here");
+        let window = || self.window.load(Ordering::Relaxed).saturating_add(millis.saturating_mul(TUPLES_PER_MS));
+        self.unapplied.subscribe().wait_for(|unapplied| *unapplied < window()).await.expect("the sender is here");
         self.reserve(tuples)
     }
 
@@ -121,7 +150,8 @@ impl FlowControl {
             _ if applied.repeated => None,
             Outcome::Refused(_) => None,
             Outcome::Deleted { count, .. } | Outcome::DeletedThrough { count, .. } => {
-                bulk(usize::try_from(*count).unwrap_or(usize::MAX)).map(|tuples| self.reserve(tuples))
+                let count = bulk(usize::try_from(*count).unwrap_or(usize::MAX));
+                count.map(|tuples| reserved.unwrap_or_else(|| self.reserve(0)).corrected(tuples))
             }
             _ => reserved,
         };
@@ -129,13 +159,13 @@ impl FlowControl {
         let (flow, at) = (Arc::clone(self), applied.revision);
         tokio::spawn(async move {
             join_all(flow.followers.ids().into_iter().map(|voter| flow.wait_for(voter, at))).await;
-            drop(reservation);
+            reservation.complete();
         });
     }
 
     fn reserve(self: &Arc<Self>, tuples: usize) -> Reservation {
         self.unapplied.send_modify(|unapplied| *unapplied += tuples);
-        Reservation { flow: Arc::clone(self), tuples }
+        Reservation { flow: Arc::clone(self), tuples, since: monotonic(), backlog: *self.unapplied.borrow() }
     }
 
     /// Returns once `voter` has applied the entry at `at`, or counts as lagging.
@@ -269,6 +299,16 @@ mod tests {
         let (took, behind) = import(&follower, &flow, 100).await;
         assert_eq!(behind, 3);
         assert!(took < ms(100 * 41), "it always has work: {took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_follows_the_pace() {
+        let (follower, flow) = start(Some(ms(10)), Duration::ZERO);
+        for (apply_ms, entries) in [(10, 3), (40, 2), (90, 1), (10, 3)] {
+            follower.apply.send_replace(Some(ms(apply_ms)));
+            import(&follower, &flow, 10).await;
+            assert_eq!(import(&follower, &flow, 20).await.1, entries, "at {apply_ms} ms an entry");
+        }
     }
 
     #[tokio::test(start_paused = true)]
