@@ -115,13 +115,47 @@ async fn a_dry_run_lists_every_fault_and_writes_nothing() {
     let schema = "use expiration\ndefinition user {}\ndefinition doc { relation guest: user with expiration }";
     desk.done("k", &format!("schema write {}", desk.file("s.zed", schema))).await;
     let table = "resource;relation;subject;expires_at\ndoc:1;guest;user:a;31.12.2099\ndoc:2;guest;user:a;31.12.99\n\
-                 doc:3;gest;user:a;31.12.2099\ndoc:4;guest;user:a;\ndoc:5;guest;user:a;2099-01-01\n";
+                 doc:3;gest;user:a;31.12.2099\ndoc:4;guest;user:a;\ndoc:5;guest;user:a;2001-01-01\n";
     let ran = desk.run("k", &format!("relationship import {} --dry-run", desk.file("guests.csv", table))).await;
     assert!(ran.code == Some(2) && ran.out.starts_with("2 relationships can be imported"), "{ran:?}");
-    for expected in ["line 3: the year", "line 4: relation/permission `gest`", "; add an expiration", "has 3 faults"] {
+    for expected in [
+        "line 3: the year",
+        "line 4: relation/permission `gest`",
+        "; add an expiration",
+        "has 3 faults",
+        "doc:5#guest@user:a is in the past",
+    ] {
         assert!(ran.err.contains(expected), "{expected}: {ran:?}");
     }
     assert_eq!(desk.run("k", "relationship read --resource-type doc").await.out, "");
+}
+
+#[tokio::test]
+async fn a_dry_run_reads_a_model_of_openfga() {
+    let desk = Desk::new();
+    desk.done("k", "store create guilds --language openfga").await;
+    desk.done("k", &format!("schema write {} --store guilds", desk.file("m.fga", MODEL))).await;
+    let file = desk.file("t.txt", "guild:a#member@user:jo@example.com\nguild:a#can_post@user:jo\n");
+    let ran = desk.run("k", &format!("relationship import {file} --dry-run --store guilds")).await;
+    assert!(ran.code == Some(2) && ran.out.starts_with("1 relationship can be imported"), "{ran:?}");
+    assert!(ran.err.contains("line 2: ") && ran.err.contains("can_post"), "{ran:?}");
+}
+
+#[tokio::test]
+async fn a_list_goes_on_with_the_cursor_that_it_prints() {
+    let desk = Desk::new();
+    desk.done("k", &format!("schema write {}", desk.file("s.zed", SCHEMA))).await;
+    desk.done("k", "relationship add page:a#viewer@user:ann page:b#viewer@user:ann page:c#viewer@user:ann").await;
+    let list = "permission lookup-resources page viewer user:ann --limit 2";
+    let first = desk.run("k", list).await;
+    let cursor = first.err.trim_end().split_once("--cursor ").expect("it says how to go on").1;
+    let second = desk.run("k", &format!("{list} --cursor {cursor}")).await;
+    assert_eq!((&*first.out, &*second.out, &*second.err), ("page:a\npage:b\n", "page:c\n", ""));
+
+    let lines = desk.done("k", &format!("{list} --json")).await;
+    let line: serde_json::Value = serde_json::from_str(lines.lines().next().expect("a line")).expect("JSON");
+    let cursor = line["cursor"].as_str().expect("each result has one");
+    assert_eq!(desk.done("k", &format!("{list} --cursor {cursor}")).await, "page:b\npage:c\n");
 }
 
 #[tokio::test]

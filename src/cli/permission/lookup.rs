@@ -19,7 +19,7 @@ use crate::cli::relationship_syntax::{
 use crate::model::{ObjectRef, RelationName, SubjectRef, TypeName, limits};
 use crate::text_format::plain_values;
 use crate::wire::authzed::v1::{
-    LookupPermissionship, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
+    Cursor, LookupPermissionship, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
     LookupSubjectsResponse, PartialCaveatInfo, ResolvedSubject,
 };
 
@@ -29,7 +29,10 @@ Examples:
   quorate permission lookup-resources document view user:emil --limit 10 --json
   quorate permission lookup-resources document view group:eng#member --consistency full
 
-Prints each resource on its own line, as soon as it is found.";
+Prints each resource on its own line, as soon as it is found. A list that stops at --limit prints a cursor on standard \
+error, and with --json in each line: repeat the command with --cursor for the next page.";
+
+const AT_LIMIT: &str = "stopped at --limit; there may be more";
 
 /// The time limit for the whole listing, which can be long.
 const RESOURCES_TIMEOUT: Duration = Duration::from_secs(600);
@@ -49,6 +52,9 @@ pub(super) struct LookupResourcesArgs {
     /// Maximum number of results
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Continue after the result that has this cursor; all other options must be as they were
+    #[arg(long, requires = "limit")]
+    cursor: Option<String>,
     #[command(flatten)]
     context: ContextArgs,
     #[command(flatten)]
@@ -66,31 +72,40 @@ pub(super) async fn run(connection: &ConnectionArgs, args: LookupResourcesArgs) 
         subject: Some(subject_to_wire(&args.subject)),
         context: args.context.to_wire(),
         optional_limit: limit.unwrap_or(0),
-        optional_cursor: None,
+        optional_cursor: args.cursor.clone().map(|token| Cursor { token }),
         with_debug: false,
     };
     let cluster = connection.open(RESOURCES_TIMEOUT)?;
     let stream = cluster.read(async |node| node.permissions().lookup_resources(request.clone()).await).await?;
+    let mut cursor = None;
     let show = |output: &mut Output, found: LookupResourcesResponse| {
         let holds = MissingContext::new(found.permissionship(), found.partial_caveat_info);
+        cursor = found.after_result_cursor.filter(|_| args.limit.is_some()).map(|cursor| cursor.token);
         let resource = format!("{}:{}", args.resource_type, found.resource_object_id);
         if !connection.json {
             return output.line(format_args!("{resource}{}", holds.suffix()));
         }
         let mut object = json!({ "resource": resource });
         holds.put(&mut object);
+        if let Some(cursor) = &cursor {
+            object["cursor"] = json!(cursor);
+        }
         output.json(&object)
     };
-    print_stream(stream, args.limit, "resources", show).await
+    if print_stream(stream, args.limit, "resources", show).await? && !connection.json {
+        let next = cursor.map(|cursor| format!(": add --cursor {cursor}")).unwrap_or_default();
+        note(format_args!("{AT_LIMIT}{next}"));
+    }
+    Ok(Exit::Done)
 }
 
-/// Prints at most `limit` results as they arrive.
+/// Prints at most `limit` results as they arrive. Returns whether there were as many.
 async fn print_stream<T>(
     mut stream: Streaming<T>,
     limit: Option<u64>,
     what: &str,
-    show: impl Fn(&mut Output, T) -> Result<(), Failure>,
-) -> Result<Exit, Failure> {
+    mut show: impl FnMut(&mut Output, T) -> Result<(), Failure>,
+) -> Result<bool, Failure> {
     let (mut output, mut interrupt) = (Output::new(), Interrupt::listen()?);
     let (mut left, mut count) = (limit.unwrap_or(u64::MAX), 0u64);
     while left > 0 && !output.is_abandoned() {
@@ -104,10 +119,7 @@ async fn print_stream<T>(
         show(&mut output, found)?;
     }
     output.flush()?;
-    if left == 0 && std::io::stderr().is_terminal() {
-        note("stopped at --limit; there may be more");
-    }
-    Ok(Exit::Done)
+    Ok(left == 0)
 }
 
 // Formats the results of lookups: a line for each result as it arrives, or JSON.
@@ -209,7 +221,10 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
         let except = if excluded.is_empty() { String::new() } else { format!("  except {}", excluded.join("; ")) };
         output.line(format_args!("{}{except}", to_line(name, subject)))
     };
-    print_stream(stream, args.limit, "subjects", show).await
+    if print_stream(stream, args.limit, "subjects", show).await? && std::io::stderr().is_terminal() {
+        note(AT_LIMIT);
+    }
+    Ok(Exit::Done)
 }
 
 fn to_line(name: impl Fn(&str) -> String, subject: ResolvedSubject) -> String {

@@ -13,7 +13,7 @@ pub(super) struct Expired {
 }
 
 impl Expired {
-    /// Looks at relationships that were written just now.
+    /// Looks at relationships that were written just now, or would be.
     pub(super) fn add(&mut self, written: &[Tuple]) {
         let now = wall_clock();
         for tuple in written.iter().filter(|tuple| tuple.qualifiers.expired(now)) {

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::expired::Expired;
 use super::format::RelationshipFile;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::failure::{Exit, Failure};
@@ -20,7 +21,9 @@ pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> 
     let schema = spicedb::parse(&text).or_else(|_| openfga::parse(&text));
     let schema = schema.map_err(|error| Failure::new(format!("the store's schema cannot be read: {error}")))?;
     let judged = tokio::task::spawn_blocking(move || judge(&schema, file)).await;
-    let (valid, faults) = judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
+    let Verdict { valid, faults, expired } =
+        judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
+    expired.warn();
     if connection.json {
         print_line(json!({ "valid": valid, "faults": faults }))?;
     } else {
@@ -37,16 +40,25 @@ pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> 
     }
 }
 
-/// The number of valid relationships, and what is wrong with the others.
-fn judge(schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> (u64, Vec<String>) {
-    let (mut valid, mut faults) = (0, Vec::new());
+/// The number of valid relationships, those of them that have expired, and what is wrong with the others.
+struct Verdict {
+    valid: u64,
+    expired: Expired,
+    faults: Vec<String>,
+}
+
+fn judge(schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> Verdict {
+    let (mut valid, mut expired, mut faults) = (0, Expired::default(), Vec::new());
     while faults.len() < MOST_FAULTS {
         match records.next() {
             Ok(None) => break,
             Ok(Some((line, mut tuple))) => {
                 spell(schema, &mut tuple);
                 match schema.check_tuple(&tuple) {
-                    Ok(()) => valid += 1,
+                    Ok(()) => {
+                        valid += 1;
+                        expired.add(&[tuple]);
+                    }
                     Err(error) => faults.push(format!("{unit} {line}: {error}")),
                 }
             }
@@ -64,5 +76,5 @@ fn judge(schema: &Schema, RelationshipFile { mut records, unit, .. }: Relationsh
             }
         }
     }
-    (valid, faults)
+    Verdict { valid, expired, faults }
 }
