@@ -69,6 +69,12 @@ class Cluster:
     def form(self):
         return run("deploy/form-cluster", HOSTS[0], HOSTS[1], "--learners", HOSTS[2], "--home", "north", env=self.env)
 
+    def form_by_ports(self):
+        """With the ports in each node's name, and wrong ones in the environment."""
+        first, second, learner = (f"{host}:{self.client}:{self.peer}" for host in HOSTS)
+        env = self.env | {"CLIENT_PORT": "1", "PEER_PORT": "1"}
+        return run("deploy/form-cluster", first, second, "--learners", learner, "--home", "north", env=env)
+
     def get(self, number, path):
         """The status of a request to the gateway, its certificate verified."""
         trust = ssl.create_default_context(cafile=self.env["QUORATE_CA"])
@@ -134,16 +140,18 @@ def steps(cluster):
     outside = ("health", "--endpoint", f"https://{HOSTS[0]}:{cluster.client}")
     assert run(cluster.binary, *outside, env=cluster.env)[0] == 0, "its certificate is good"
     assert run(cluster.binary, *outside, env=cluster.env | {"QUORATE_CA": "/etc/ssl/certs/ca-certificates.crt"})[0] == 2
-    code, out, err = cluster.form()
-    assert code == 0 and "formed" not in out, f"forming again: {out}{err}"
+    for form in (cluster.form, cluster.form_by_ports):
+        code, out, err = form()
+        assert code == 0 and "formed" not in out, f"forming again: {out}{err}"
 
     # A node whose disk was emptied must not come in beside its former self.
     cluster.stop(2)
     assert cluster.health(2) == cluster.health(2, "--live") == 2, "a node that is down"
     shutil.rmtree(cluster.data(2))
     cluster.start(2)
-    code, out, err = cluster.form()
-    assert code == 1 and "has lost its data" in err, out + err
+    for form in (cluster.form, cluster.form_by_ports):
+        code, out, err = form()
+        assert code == 1 and "has lost its data" in err, out + err
 
     before = cluster.certificate(0)
     cluster.certify()
