@@ -71,12 +71,12 @@ def readable(ids, subject):
 
 # A page of all reports that the subject may read, and the cursor of the next one, if there may be one.
 def page(subject, cursor=None, size=20):
-    request = LookupResourcesRequest(
-        resource_object_type="report", permission="read", subject=subject, optional_limit=size, optional_cursor=cursor
-    )
+    request = LookupResourcesRequest(resource_object_type="report", permission="read", subject=subject, optional_limit=size)
+    if cursor:
+        request.optional_cursor.token = cursor
     found = list(client.LookupResources(request, timeout=5))
     ids = [one.resource_object_id for one in found if one.permissionship == LOOKUP_PERMISSIONSHIP_HAS_PERMISSION]
-    return ids, found[-1].after_result_cursor if len(found) == size else None
+    return ids, found[-1].after_result_cursor.token if len(found) == size else None
 
 
 client.WriteSchema(WriteSchemaRequest(schema=SCHEMA), timeout=5)

@@ -142,6 +142,35 @@ async fn a_dry_run_reads_a_model_of_openfga() {
 }
 
 #[tokio::test]
+async fn a_spreadsheet_with_addresses_and_dates_of_its_country_is_imported_once_it_is_explained() {
+    let desk = Desk::new();
+    desk.done("k", &format!("schema write {}", desk.file("s.zed", SCHEMA))).await;
+    let table = "resource;relation;subject;expires_at\npage:a=1;viewer;user:jürgen@example.de;01.03.2099\n";
+    let import = format!("relationship import {}", desk.file("t.csv", table));
+    for (options, expected) in [("", "--dates day-first"), (" --dates day-first", "j=C3=BCrgen=40example=2Ede")] {
+        for dry in ["", " --dry-run"] {
+            let ran = desk.run("k", &format!("{import}{options}{dry}")).await;
+            assert!(ran.code != Some(0) && ran.err.contains(expected), "{options}{dry}: {ran:?}");
+        }
+    }
+    desk.done("k", &format!("{import} --dates day-first --escape --dry-run")).await;
+    desk.done("k", &format!("{import} --dates day-first --escape")).await;
+    let stored = desk.done("k", "relationship read --resource-type page").await;
+    assert_eq!(stored, "page:a=3D1#viewer@user:j=C3=BCrgen=40example=2Ede[expiration:2099-03-01T00:00:00Z]\n");
+}
+
+#[tokio::test]
+async fn a_word_in_the_wrong_place_is_answered_with_its_place() {
+    for (line, expected) in [
+        ("schema validate s.zed", "'quorate validate'"),
+        ("audit search - page:p#viewer@user:ann", "--resource page:p --permission viewer --subject user:ann"),
+    ] {
+        let ran = run(&line.split(' ').collect::<Vec<_>>(), Duration::from_secs(30)).await;
+        assert!(ran.code == Some(2) && ran.err.contains(expected) && ran.out.is_empty(), "{line}: {ran:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_list_goes_on_with_the_cursor_that_it_prints() {
     let desk = Desk::new();
     desk.done("k", &format!("schema write {}", desk.file("s.zed", SCHEMA))).await;

@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::format::{self, Format, RelationshipFile};
+use super::format::{self, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
 use super::import_batches::InFlightBatches;
 use super::import_stats::ImportStats;
@@ -26,6 +26,7 @@ use crate::cli::value_speller::ValueSpeller;
 use crate::cli::write_record::ReasonArgs;
 use crate::model::Tuple;
 use crate::text_encoding::{EncodingError, EncodingErrorKind};
+use crate::text_format::dates::DateOrder;
 use crate::wire::authzed::v1::relationship_update::Operation;
 
 const EXAMPLES: &str = "\
@@ -61,6 +62,12 @@ pub(super) struct ImportArgs {
     /// Format of the file [default: detected from its content]
     #[arg(long, value_enum, value_name = "FORM")]
     format: Option<Format>,
+    /// Order of day and month in the dates of a table [default: refuse a date that can mean two days]
+    #[arg(long, value_enum, value_name = "ORDER")]
+    dates: Option<DateOrder>,
+    /// Escape what ids cannot contain: ann@example.com becomes ann=40example=2Ecom
+    #[arg(long)]
+    escape: bool,
     /// Skip this many lines, because an earlier import already wrote them
     #[arg(long, value_name = "LINES", default_value_t = 0)]
     skip: u64,
@@ -77,13 +84,20 @@ pub(super) struct ImportArgs {
     reason: ReasonArgs,
 }
 
+impl ImportArgs {
+    fn open(&self) -> Result<RelationshipFile, Failure> {
+        let file = format::open(&self.file, self.format, self.dates, self.skip)?;
+        Ok(if self.escape { RelationshipFile { records: Box::new(EscapedIds(file.records)), ..file } } else { file })
+    }
+}
+
 pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result<Exit, Failure> {
     if args.dry_run {
-        return super::import_check::run(connection, format::open(&args.file, args.format, args.skip)?).await;
+        return super::import_check::run(connection, args.open()?).await;
     }
     let written = &WrittenRange::of(&WriteKey::random());
     let cluster = written.tag(&args.reason.give(connection)).open(TIMEOUT)?;
-    let RelationshipFile { records, size, unit } = format::open(&args.file, args.format, args.skip)?;
+    let RelationshipFile { records, size, unit } = args.open()?;
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.
     let mut interrupt = Interrupt::listen()?;
@@ -239,6 +253,8 @@ mod tests {
         let args = ImportArgs {
             file: PathBuf::new(),
             format: None,
+            dates: None,
+            escape: false,
             skip: 0,
             batch: 1000,
             in_flight: 8,

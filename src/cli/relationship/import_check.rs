@@ -1,5 +1,6 @@
 //! `quorate relationship import --dry-run`: reads a file, judges each relationship by the store's schema, and writes nothing.
 
+use quorate_convert::to_tuple;
 use serde_json::json;
 
 use super::expired::Expired;
@@ -8,8 +9,10 @@ use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::line_reader::{LineError, Records as _};
 use crate::cli::output::{counted, note, print_line};
+use crate::cli::relationship_syntax::relationship_to_wire;
 use crate::cli::value_speller::spell;
-use crate::schema::{Schema, openfga, spicedb};
+use crate::model::Language;
+use crate::schema::{self, Schema};
 use crate::wire::authzed::v1::ReadSchemaRequest;
 
 /// The file is read up to this many faults.
@@ -18,9 +21,11 @@ const MOST_FAULTS: usize = 100;
 pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
-    let schema = spicedb::parse(&text).or_else(|_| openfga::parse(&text));
-    let schema = schema.map_err(|error| Failure::new(format!("the store's schema cannot be read: {error}")))?;
-    let judged = tokio::task::spawn_blocking(move || judge(&schema, file)).await;
+    let read = |language| schema::read(language, &text).map(|schema| (language, schema));
+    let schema = read(Language::Spicedb).or_else(|_| read(Language::Openfga));
+    let (language, schema) =
+        schema.map_err(|error| Failure::new(format!("the store's schema cannot be read: {error}")))?;
+    let judged = tokio::task::spawn_blocking(move || judge(language, &schema, file)).await;
     let Verdict { valid, faults, expired } =
         judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
     expired.warn();
@@ -47,14 +52,17 @@ struct Verdict {
     faults: Vec<String>,
 }
 
-fn judge(schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> Verdict {
+fn judge(language: Language, schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> Verdict {
     let (mut valid, mut expired, mut faults) = (0, Expired::default(), Vec::new());
     while faults.len() < MOST_FAULTS {
         match records.next() {
             Ok(None) => break,
             Ok(Some((line, mut tuple))) => {
                 spell(schema, &mut tuple);
-                match schema.check_tuple(&tuple) {
+                // As a node receives it: a file may have the names of either language, and a store takes only its own.
+                match to_tuple(language, Some(relationship_to_wire(&tuple)))
+                    .and_then(|tuple| schema.check_tuple(&tuple))
+                {
                     Ok(()) => {
                         valid += 1;
                         expired.add(&[tuple]);

@@ -41,7 +41,7 @@ enum RelationshipCommand {
     #[command(after_help = write::CREATE_EXAMPLES)]
     Create(write::WriteArgs),
     /// Write relationships, whether or not they exist
-    #[command(after_help = write::TOUCH_EXAMPLES, alias = "add")]
+    #[command(after_help = write::TOUCH_EXAMPLES, aliases = ["add", "write"])]
     Touch(write::WriteArgs),
     /// Delete the given relationships, or all that match a filter
     Delete(delete::DeleteArgs),

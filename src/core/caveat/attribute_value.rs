@@ -11,9 +11,9 @@
 //! | `duration` | 1h30m | `5400s` |
 
 use std::borrow::Cow;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
-use crate::model::limits;
+use crate::model::{escape_id, is_unescaped, limits};
 
 use super::json_values::address;
 use super::parameter_type::ParameterType;
@@ -145,7 +145,7 @@ impl ValueType {
         match self {
             Self::Bool => id.parse().ok().map(Value::Bool),
             Self::Int if is_short(id.strip_prefix('-').unwrap_or(id)) => id.parse().ok().map(Value::Int),
-            Self::String if !id.is_empty() && id.bytes().all(is_plain) => Some(Value::string(id)),
+            Self::String if !id.is_empty() && id.bytes().all(is_unescaped) => Some(Value::string(id)),
             Self::Int
             | Self::Uint
             | Self::Double
@@ -219,28 +219,6 @@ impl fmt::Display for ValueType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
-}
-
-/// Appends `text` as an id can have it: each byte that ids cannot have, and `=` itself, becomes `=` and two hexadecimal
-/// digits. Reversible.
-pub fn escape_id(text: &str, to: &mut String) {
-    for byte in text.bytes() {
-        if is_plain(byte) {
-            to.push(char::from(byte));
-        } else {
-            write!(to, "={byte:02X}").expect("a string takes everything");
-        }
-    }
-}
-
-/// Whether `text` has a character that ids cannot have, so that escaping it helps.
-#[must_use]
-pub fn needs_escape(text: &str) -> bool {
-    text.bytes().any(|byte| !is_plain(byte) && byte != b'=')
-}
-
-fn is_plain(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"/_|-+".contains(&byte)
 }
 
 /// The text that `id` is the escaped form of, even if less would have had to be escaped.

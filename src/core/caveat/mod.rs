@@ -37,7 +37,7 @@ mod fuzz;
 mod property_tests;
 
 pub use argument::{ArgumentValue, EqualitySide};
-pub use attribute_value::{ValueError, ValueType, escape_id, needs_escape};
+pub use attribute_value::{ValueError, ValueType};
 pub use compiled_caveat::Dialect;
 pub use compiled_caveat::{Caveat, CaveatOutcome, MAX_EXPRESSION_BYTES};
 pub use context::{CaveatContext, ContextParseError};

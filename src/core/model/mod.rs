@@ -7,6 +7,7 @@ mod enforcement_mode;
 mod error;
 mod filter;
 mod filter_index;
+mod id_escaping;
 mod key_binding;
 pub mod limits;
 mod locality;
@@ -29,6 +30,8 @@ pub use error::{Error, ErrorCode};
 pub use filter::Counter;
 pub use filter::{SubjectFilter, SubjectRelationFilter, TraitFilter, TupleFilter};
 pub use filter_index::FilterIndex;
+pub(crate) use id_escaping::is_unescaped;
+pub use id_escaping::{escape_id, needs_escape};
 pub use key_binding::KeyBinding;
 pub use locality::Locality;
 pub use name::{

@@ -15,7 +15,7 @@ use ecow::EcoString;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Language, limits};
+use super::{Language, escape_id, limits};
 
 /// An error never repeats more of a hostile input than a person would read.
 const SHOWN_CHARACTERS: usize = 80;
@@ -41,7 +41,8 @@ impl NameError {
         if self.rule != OBJECT_ID_RULE || !self.text.contains('@') {
             return String::new();
         }
-        let escaped = self.text.replace('=', "=3D").replace('@', "=40").replace('.', "=2E");
+        let mut escaped = String::new();
+        escape_id(&self.text, &mut escaped);
         let is_whole = self.text.chars().count() < SHOWN_CHARACTERS && check_object_id(&escaped).is_ok();
         let or = if is_whole { format!(", or write the address as {escaped}") } else { String::new() };
         format!("; instead of an e-mail address, use an id that never changes{or}")
@@ -495,9 +496,8 @@ mod tests {
     fn an_e_mail_address_is_refused_with_what_to_write_instead() {
         let error = |id: &str| ObjectId::new(id).expect_err(id).to_string();
         assert!(error("ann+x@example.com").ends_with("write the address as ann+x=40example=2Ecom"));
-        for beyond_help in ["zoë@example.com", &format!("a@{}", "b".repeat(100))] {
-            assert!(error(beyond_help).ends_with("use an id that never changes"), "{beyond_help}");
-        }
+        assert!(error("zoë@example.com").ends_with("write the address as zo=C3=AB=40example=2Ecom"));
+        assert!(error(&format!("a@{}", "b".repeat(100))).ends_with("use an id that never changes"));
         assert!(!error("a.b").contains("e-mail"));
     }
 

@@ -64,7 +64,8 @@ impl Schema {
                 error.message += "; an expiration needs the line `use expiration` at the top of the schema, and `with \
                                   expiration` in the relation";
             } else if tuple.qualifiers.expires_at.is_none() && relation.allowed.iter().all(|allowed| allowed.expires) {
-                error.message += "; add an expiration, in text as `[expiration:2030-01-01T00:00:00Z]`";
+                error.message +=
+                    "; add an expiration, in a table under expires_at, in text as `[expiration:2030-01-01T00:00:00Z]`";
             }
             return Err(error);
         }

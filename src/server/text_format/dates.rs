@@ -1,5 +1,5 @@
 //! Times in the cells of tables: RFC 3339, and what spreadsheets save instead. A date that can mean two days is refused,
-//! whatever the other rows suggest: an expiration that is read wrongly grants access for months.
+//! whatever the other rows suggest, unless the user names the order: an expiration that is read wrongly grants access for months.
 
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
@@ -8,12 +8,23 @@ use crate::model::TimestampMs;
 use crate::text_format::relationship_syntax::parse_time;
 
 /// The forms of a day, with `-` for `/`, `.` and spaces.
-const DAYS: [&str; 7] = ["%Y-%m-%d", "%m-%d-%Y", "%d-%m-%Y", "%d-%b-%Y", "%b-%d-%Y", "%d-%B-%Y", "%B-%d-%Y"];
+const DAYS: [&str; 7] = ["%Y-%m-%d", MONTH_FIRST, DAY_FIRST, "%d-%b-%Y", "%b-%d-%Y", "%d-%B-%Y", "%B-%d-%Y"];
+const MONTH_FIRST: &str = "%m-%d-%Y";
+const DAY_FIRST: &str = "%d-%m-%Y";
 /// The forms of a time of day, without spaces.
 const TIMES: [&str; 4] = ["%H:%M", "%H:%M:%S", "%I:%M%p", "%I:%M:%S%p"];
 
+/// The order of day and month in a date of numbers that ends with its year.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum DateOrder {
+    /// 03.04.2030 is the third of April
+    DayFirst,
+    /// 03/04/2030 is the fourth of March
+    MonthFirst,
+}
+
 /// Reads a time; without a zone it is UTC.
-pub(super) fn parse_date(text: &str) -> Result<TimestampMs, String> {
+pub(super) fn parse_date(text: &str, order: Option<DateOrder>) -> Result<TimestampMs, String> {
     let refuse = |problem: &str| format!("{problem}: {text:?}; write it as 2030-01-01T00:00:00Z");
     let problem = match parse_time(text) {
         Ok(time) => return Ok(time),
@@ -22,19 +33,22 @@ pub(super) fn parse_date(text: &str) -> Result<TimestampMs, String> {
     let (day, time) = split(text);
     let Some(time) = time_of(time) else { return Err(refuse(problem)) };
     let spelled = |day: &Date| if time == Time::midnight() { day.to_string() } else { format!("{day}T{time}Z") };
-    match days_of(day).as_slice() {
-        [] if !readings(day).is_empty() => Err(refuse("the year of the expiration needs four digits")),
+    match days_of(day, order).as_slice() {
+        [] if !days_of(day, None).is_empty() => Err(refuse("the expiration is not in the order that --dates names")),
+        [] if !readings(day, None).is_empty() => Err(refuse("the year of the expiration needs four digits")),
         [] => Err(refuse(problem)),
         [day] => parse_time(&format!("{day}T{time}Z")).map_err(refuse),
-        [one, other, ..] => {
-            Err(format!("the expiration {text:?} can mean two days: write {} or {}", spelled(one), spelled(other)))
-        }
+        [one, other, ..] => Err(format!(
+            "the expiration {text:?} can mean two days: write {} or {}, or import with --dates day-first or month-first",
+            spelled(one),
+            spelled(other)
+        )),
     }
 }
 
 /// Whether `text` looks like a date, even one that is refused.
 pub(super) fn is_date(text: &str) -> bool {
-    parse_time(text).is_ok() || !readings(split(text).0).is_empty()
+    parse_time(text).is_ok() || !readings(split(text).0, None).is_empty()
 }
 
 /// Splits a text before its time of day, which is empty if there is none.
@@ -53,15 +67,20 @@ fn time_of(text: &str) -> Option<Time> {
 }
 
 /// The days that `text` can mean, the earliest first. None if its year is shortened.
-fn days_of(text: &str) -> Vec<Date> {
-    readings(text).into_iter().filter(|day| day.year() >= 1000).collect()
+fn days_of(text: &str, order: Option<DateOrder>) -> Vec<Date> {
+    readings(text, order).into_iter().filter(|day| day.year() >= 1000).collect()
 }
 
 /// The same, with years as they are written.
-fn readings(text: &str) -> Vec<Date> {
+fn readings(text: &str, order: Option<DateOrder>) -> Vec<Date> {
     let parts: Vec<&str> = text.split(['-', '/', '.', ',', ' ']).filter(|part| !part.is_empty()).collect();
     let text = parts.join("-");
-    let read = DAYS.iter().filter_map(|form| strtime::parse(form, &text).and_then(|parsed| parsed.to_date()).ok());
+    let excluded = order.map(|order| match order {
+        DateOrder::DayFirst => MONTH_FIRST,
+        DateOrder::MonthFirst => DAY_FIRST,
+    });
+    let forms = DAYS.into_iter().filter(|form| Some(*form) != excluded);
+    let read = forms.filter_map(|form| strtime::parse(form, &text).and_then(|parsed| parsed.to_date()).ok());
     let mut days: Vec<Date> = read.collect();
     days.sort();
     days.dedup();
@@ -82,8 +101,23 @@ mod tests {
             ("2030-12-31T18:05:07Z", &["31.12.2030, 18:05:07", "12/31/2030 6:05:07 PM", "2030-12-31 19:05:07+01:00"]),
         ] {
             for text in texts {
-                assert_eq!(parse_date(text), Ok(parse_time(expected).expect(expected)), "{text}");
+                assert_eq!(parse_date(text, None), Ok(parse_time(expected).expect(expected)), "{text}");
             }
+        }
+    }
+
+    #[test]
+    fn a_named_order_decides_and_refuses_the_other() {
+        for (order, text, expected) in [
+            (DateOrder::DayFirst, "03.04.2030", Some("2030-04-03")),
+            (DateOrder::MonthFirst, "03/04/2030", Some("2030-03-04")),
+            (DateOrder::DayFirst, "2030/03/04", Some("2030-03-04")),
+            (DateOrder::DayFirst, "12/31/2030", None),
+            (DateOrder::MonthFirst, "31.12.2030", None),
+            (DateOrder::DayFirst, "03.04.30", None),
+        ] {
+            let expected = expected.map(|day| parse_time(&format!("{day}T00:00:00Z")).expect(day));
+            assert_eq!(parse_date(text, Some(order)).ok(), expected, "{text}");
         }
     }
 
@@ -102,7 +136,7 @@ mod tests {
             ("é:é", "write it as 2030-01-01"),
             ("31.12.1969", "before 1970"),
         ] {
-            let error = parse_date(text).expect_err(text);
+            let error = parse_date(text, None).expect_err(text);
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -4,7 +4,7 @@
 //! OpenFGA's tools. Case and separators do not matter: `resource.objectType`, `resource_object_type` and `Resource
 //! Object Type` are the same.
 
-use super::dates::parse_date;
+use super::dates::{DateOrder, parse_date};
 use super::relationship_syntax::{
     caveat_use, in_any_language, look_alike_in, parse_object, parse_subject, parse_tuple,
 };
@@ -135,12 +135,12 @@ impl FieldValues {
     }
 
     /// Combines the parts into a relationship. Fails if a part is left over: ignoring a condition would grant too much.
-    pub fn into_tuple(mut self) -> Result<Tuple, String> {
+    pub fn into_tuple(mut self, dates: Option<DateOrder>) -> Result<Tuple, String> {
         let whole = self.take(RelationshipField::Relationship);
         let is_whole = whole.is_some();
         let tuple = match whole {
             Some(text) => parse_tuple(&text).map_err(|error| error.to_string())?,
-            None => Tuple { key: self.key()?, qualifiers: self.qualifiers()? },
+            None => Tuple { key: self.key()?, qualifiers: self.qualifiers(dates)? },
         };
         let Some((_, (part, names))) = self.0.iter().zip(NAMES).find(|(value, _)| value.is_some()) else {
             return Ok(tuple);
@@ -209,7 +209,7 @@ impl FieldValues {
         }
     }
 
-    fn qualifiers(&mut self) -> Result<Qualifiers, String> {
+    fn qualifiers(&mut self, dates: Option<DateOrder>) -> Result<Qualifiers, String> {
         // Other programs write `null` for a context that is not there.
         let context =
             self.take(RelationshipField::CaveatContext).filter(|text| !["{}", "null"].contains(&text.as_str()));
@@ -222,7 +222,7 @@ impl FieldValues {
             None if context.is_some() => return Err("there is a context without a caveat".to_owned()),
             None => None,
         };
-        let expires_at = self.take(RelationshipField::ExpiresAt).map(|time| parse_date(&time)).transpose()?;
+        let expires_at = self.take(RelationshipField::ExpiresAt).map(|time| parse_date(&time, dates)).transpose()?;
         Ok(Qualifiers { caveat, expires_at })
     }
 }
@@ -237,7 +237,7 @@ mod tests {
         for (name, value) in parts {
             all.add(RelationshipField::named(&plain(name)).expect(name), value)?;
         }
-        all.into_tuple().map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
+        all.into_tuple(None).map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
     }
 
     #[test]

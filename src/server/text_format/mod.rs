@@ -2,7 +2,7 @@
 //!
 //! Reads what it is given, and opens no file.
 
-mod dates;
+pub mod dates;
 pub mod fields;
 pub mod file_kind;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::io::BufRead;
 
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 
-use super::dates::is_date;
+use super::dates::{DateOrder, is_date};
 use super::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
 use super::line_reader::{LONGEST_LINE, LineError, Records, is_comment, read_line};
 use super::relationship_syntax::NamingRules;
@@ -22,6 +22,7 @@ const MAX_TITLES: u64 = 50;
 pub struct Table<R> {
     rows: Rows<R>,
     skip: u64,
+    dates: Option<DateOrder>,
     columns: Option<Columns>,
 }
 
@@ -36,7 +37,13 @@ impl<R: BufRead> Table<R> {
     /// Reads the rows after the first `skip` lines and the header.
     pub fn new(input: R, skip: u64) -> Self {
         let rows = Rows { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() };
-        Self { rows, skip, columns: None }
+        Self { rows, skip, dates: None, columns: None }
+    }
+
+    /// Reads dates in this order, if one is named.
+    #[must_use]
+    pub fn with_dates(self, dates: Option<DateOrder>) -> Self {
+        Self { dates, ..self }
     }
 
     /// Reads up to the header, and returns the columns. The flag is true if there is no header: then the current row
@@ -119,7 +126,7 @@ impl<R: BufRead> Records for Table<R> {
             let parts = columns.read(text).map_err(|problem| LineError::Record { line, problem })?;
             if !parts.is_empty() {
                 return parts
-                    .into_tuple()
+                    .into_tuple(self.dates)
                     .map(|tuple| Some((line, tuple)))
                     .map_err(|problem| LineError::Record { line, problem });
             }
@@ -182,7 +189,7 @@ impl Columns {
                 // The column might contain a condition, which must not be ignored.
                 Some((name, None)) if !name.trim().is_empty() => {
                     let remedy = match is_date(cell.trim()) {
-                        true => "if the right ends on that date, name it expires_at".to_owned(),
+                        true => "if the right ends when that day begins, in UTC, name it expires_at".to_owned(),
                         false => format!("use one of these: {FIELD_NAMES}"),
                     };
                     return Err(format!(
@@ -407,7 +414,7 @@ mod tests {
             (format!("{HEADER},until\ndoc,1,viewer,user,a,,soon\n"), "line 2: unknown column \"until\""),
             (
                 format!("{HEADER},until\ndoc,1,viewer,user,a,,3.4.27\n"),
-                "ends on that date, name it expires_at; only if",
+                "ends when that day begins, in UTC, name it expires_at; only if",
             ),
             (format!("{HEADER}\ndoc,1,viewer,user,a,,x\n"), "line 2: the cell \"x\" is in a column without a name"),
             (format!(",{HEADER}\nodd,doc,1,viewer,user,a,\n"), "line 2: the cell \"odd\" is in a column without"),

@@ -256,7 +256,7 @@ fn tuple(text: &[u8], line: u64, column: u64) -> Result<Tuple, String> {
     }
     let mut parts = FieldValues::default();
     read("", &value, &mut parts)?;
-    parts.into_tuple()
+    parts.into_tuple(None)
 }
 
 /// Adds the fields of `value`, an object at `path`, to `parts`.

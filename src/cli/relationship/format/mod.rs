@@ -5,6 +5,7 @@ use std::io::{BufRead, Cursor, Read};
 use std::path::Path;
 
 use clap::ValueEnum;
+pub(super) use escaped_ids::EscapedIds;
 use json::JsonRecords;
 
 use crate::cli::failure::Failure;
@@ -15,10 +16,12 @@ use crate::cli::relationship_syntax::{RelationshipText, parse_tuple};
 use crate::cli::{input_file, text_file};
 use crate::model::Tuple;
 use crate::text_encoding::TextReader;
+use crate::text_format::dates::DateOrder;
 use crate::text_format::fields;
 use crate::text_format::table::Table;
 use crate::validation::{FILE_BYTES, relationships_of, tuples_of};
 
+mod escaped_ids;
 mod json;
 
 /// How a file holds relationships.
@@ -52,8 +55,13 @@ pub(super) struct RelationshipFile {
 /// The maximum number of bytes that are searched for the first significant line.
 const HEAD_BYTES: usize = 1 << 20;
 
-/// Opens `path`, or standard input for `-`, and skips the first `skip` lines.
-pub(super) fn open(path: &Path, format: Option<Format>, skip: u64) -> Result<RelationshipFile, Failure> {
+/// Opens `path`, or standard input for `-`, and skips the first `skip` lines. `dates` is for tables.
+pub(super) fn open(
+    path: &Path,
+    format: Option<Format>,
+    dates: Option<DateOrder>,
+    skip: u64,
+) -> Result<RelationshipFile, Failure> {
     let (mut input, size) = input_file::open_bytes(path)?;
     let unreadable = |error: &dyn std::fmt::Display| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let mut sign = Vec::new();
@@ -74,7 +82,7 @@ pub(super) fn open(path: &Path, format: Option<Format>, skip: u64) -> Result<Rel
     let records: RelationshipRecords = match format {
         Format::Lines | Format::Backup => Box::new(Lines::<_, Tuple>::new(text, skip)),
         Format::Json => Box::new(JsonRecords::new(text, skip)),
-        Format::Csv => Box::new(Table::new(text, skip)),
+        Format::Csv => Box::new(Table::new(text, skip).with_dates(dates)),
         Format::Yaml => {
             let records = ValidationRecords::read(text, skip).map_err(|error| match size {
                 Some(size) if size > FILE_BYTES as u64 => unreadable(&error)
