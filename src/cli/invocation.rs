@@ -110,12 +110,14 @@ fn directed(mut error: clap::Error, command: &Command, words: &[OsString]) -> cl
         let tip = format!("did you mean `{} {arguments}`?", at.get_bin_name().unwrap_or_default());
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
-    // Clap proposes names that are spelt alike, but `check` is `permission check`.
-    if let (true, Some(ContextValue::String(name))) =
-        (std::ptr::eq(at, command), error.get(ContextKind::InvalidSubcommand))
-    {
-        let groups = command.get_subcommands().filter(|group| group.find_subcommand(name).is_some());
-        let found: Vec<String> = groups.map(|group| format!("{} {name}", group.get_name())).collect();
+    // Clap proposes names that are spelt alike, but `check` is `permission check`, and `schema validate` is `validate`.
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) {
+        let found: Vec<String> = if std::ptr::eq(at, command) {
+            let groups = command.get_subcommands().filter(|group| group.find_subcommand(name).is_some());
+            groups.map(|group| format!("{} {name}", group.get_name())).collect()
+        } else {
+            command.find_subcommand(name).map(|_| format!("{} {name}", command.get_name())).into_iter().collect()
+        };
         if !found.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(found));
         }

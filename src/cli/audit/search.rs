@@ -15,6 +15,8 @@ use super::query::Query;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::input_file::open_bytes;
 use crate::cli::output::{Output, counted, note, table};
+use crate::cli::relationship_syntax::parse_tuple;
+use crate::model::TupleKey;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -114,6 +116,13 @@ fn is_cut(line: &Value) -> bool {
 fn files(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     let mut found = Vec::new();
     for path in given {
+        // Without its filter, the search would print every line, which looks like a result.
+        if let Some(tuple) = path.to_str().and_then(|text| parse_tuple(text).ok()).filter(|_| !path.exists()) {
+            let TupleKey { resource, relation, subject } = tuple.key;
+            return Err(Failure::usage(format!("there is no file {}", path.display())).hint(format!(
+                "to find this relationship: --resource {resource} --permission {relation} --subject {subject}"
+            )));
+        }
         if !path.is_dir() {
             found.push(path.clone());
             continue;

@@ -79,7 +79,15 @@ impl Repository {
             io::ErrorKind::NotFound if path.is_dir() => {
                 Failure::new(format!("{} is not a folder for backups: it has no file {MARKER}", path.display()))
             }
-            io::ErrorKind::NotFound => Failure::new(format!("there is no folder {}", path.display())),
+            io::ErrorKind::NotFound => {
+                let absent = Failure::new(format!("there is no folder {}", path.display()));
+                match path.parent().filter(|parent| parent.join(MARKER).exists()) {
+                    Some(parent) => {
+                        absent.hint(format!("name the folder {}, and a backup in it with --at", parent.display()))
+                    }
+                    None => absent,
+                }
+            }
             _ => failed("read", &marker)(error),
         })?;
         if text != MARKER_TEXT {

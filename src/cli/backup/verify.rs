@@ -69,7 +69,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
 /// Verifies a backup. Skips the hashes of objects in `known`, which were checked before.
 fn verify(repository: &Repository, manifest: &Manifest, known: &mut BTreeSet<[u8; 32]>) -> Result<Inspection, Failure> {
     let bar = progress(Some(manifest.bytes()));
-    bar.set_message("comparing files with their hashes");
+    bar.set_message("checking hashes");
     for file in &manifest.files {
         if !known.contains(&file.blake3) {
             repository.check(file)?;

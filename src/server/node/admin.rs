@@ -57,7 +57,8 @@ impl Admin {
             MembershipState::Member(member) => Ok(&member.replica),
             // Another node may be a member: a client that knows others asks them.
             MembershipState::Waiting => {
-                const MESSAGE: &str = "this node is not a member of a cluster: init or join it first";
+                const MESSAGE: &str =
+                    "nothing was changed: this node is not a member of a cluster; init or join it first";
                 Err(Error::new(ErrorCode::Unavailable, MESSAGE))
             }
         }

@@ -47,7 +47,7 @@ pub enum AdmissionError {
     #[error("nothing was changed: {0}")]
     AddressTaken(String),
     /// No member admitted the node; the text has each one's reason.
-    #[error("no member admitted this node; nothing was changed: {0}")]
+    #[error("nothing was changed: no member admitted this node: {0}")]
     NotAdmitted(String),
 }
 
