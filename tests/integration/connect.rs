@@ -220,7 +220,19 @@ impl Bench {
         assert_eq!(found, expected, "{when}: {}", self.log());
     }
 
-    /// Waits until all rows were read again, where the database does not say what changed, and allows it to remove many.
+    /// Waits until the connector has read all rows again, by its log after `since` bytes. A comparison may repair the rows
+    /// before that, and what is deleted during the reading would wait for a confirmation.
+    async fn read_again(&self, when: &str, since: usize) {
+        eventually(when, 3 * SETTLE_LIMIT, async || {
+            let log = self.log().split_off(since);
+            let after = log.rsplit_once("reading all rows").map(|(_, after)| after);
+            if after.is_some_and(|after| after.contains("following changes")) { Ok(()) } else { Err(log) }
+        })
+        .await;
+        self.settle(when).await;
+    }
+
+    /// Waits until the rows are right again, where the database does not say what changed, and allows it to remove many.
     async fn settle(&self, when: &str) {
         // The connector looks every ten seconds, and then reads all rows.
         eventually(when, 3 * SETTLE_LIMIT, async || {
@@ -346,8 +358,9 @@ async fn more_trouble(bench: &mut Bench, round: usize) {
                 if listed.out.contains("has no column") { Ok(()) } else { Err(listed) }
             })
             .await;
+            let since = bench.log().len();
             bench.postgres.sql("ALTER TABLE documents RENAME place TO folder");
-            return bench.settle("the column is back").await;
+            return bench.read_again("the column is back", since).await;
         }
         4 => {
             // Something that goes, or nothing would show that it was noticed.
@@ -356,11 +369,12 @@ async fn more_trouble(bench: &mut Bench, round: usize) {
                  INSERT INTO members VALUES (1, 1) ON CONFLICT DO NOTHING",
             );
             bench.compare("before another table has the name").await;
+            let since = bench.log().len();
             bench.postgres.sql(
                 "CREATE TABLE other (LIKE members INCLUDING ALL); INSERT INTO other SELECT * FROM members WHERE team > 3; \
                  DROP TABLE members; ALTER TABLE other RENAME TO members",
             );
-            return bench.settle("another table has the name").await;
+            return bench.read_again("another table has the name", since).await;
         }
         5 => {
             bench.postgres.sql("INSERT INTO grants VALUES (1, 1, 'ada') ON CONFLICT DO NOTHING");
