@@ -233,7 +233,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join(name);
         std::fs::write(&path, bytes).expect("writable");
-        let mut opened = open(&path, None, skip).map_err(|failure| failure.message().to_owned())?;
+        let mut opened = open(&path, None, None, skip).map_err(|failure| failure.message().to_owned())?;
         let mut all = Vec::new();
         while let Some((_, tuple)) = opened.records.next().map_err(|error| error.to_string())? {
             all.push(tuple.key.to_string());
@@ -302,7 +302,7 @@ mod tests {
         for (name, text) in [("a.json", &json[..]), ("a.csv", &table[..])] {
             let path = folder.path().join(name);
             std::fs::write(&path, text).expect("writable");
-            let records = open(&path, None, 0).expect("readable").records;
+            let records = open(&path, None, None, 0).expect("readable").records;
             let mut batches = Batches::of(records, 10, Duplicates::Drop, 0);
             let batch = batches.next().expect("one is valid").expect("one is valid");
             assert_eq!((batch.items.len(), batch.last_line), (1, 2), "{name}");
