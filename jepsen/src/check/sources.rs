@@ -33,9 +33,9 @@ pub(super) fn check(record: &Record) -> Verdict {
 
 /// Checks that what only one state of a row gives comes once, and after what earlier states gave.
 fn came<'a>(verdict: &mut Verdict, entry: &LogEntry, given: &'a Relationship, newest: &mut BTreeMap<&'a str, u64>) {
-    let Some(version) = given.subject.id.strip_prefix('v').and_then(|version| version.parse::<u64>().ok()) else {
-        return;
-    };
+    let named = given.subject.id.strip_prefix('v').and_then(|version| version.parse::<u64>().ok());
+    // A user of an identity provider holds the badge of the same name, in the first state alone.
+    let Some(version) = named.or((given.subject.id == given.id).then_some(1)) else { return };
     let before = newest.get(given.id.as_str()).copied().unwrap_or_default();
     verdict.expect(version > before, &[], || {
         format!("at {}, {given} came back, and state {before} of its row had been there", entry.index)
@@ -89,11 +89,12 @@ mod tests {
     fn what_comes_back_or_is_not_as_the_newest_rows_say_is_found() {
         let states = [(1, "v1"), (2, "v2 s1"), (1, "v1"), (3, "s1")];
         type Case<'a> = (&'a str, &'a [&'a [&'a str]], u64);
-        let cases: [Case; 5] = [
+        let cases: [Case; 6] = [
             ("in turn", &[&["+v1"], &["-v1", "+v2", "+s1"], &["-v2"]], 0),
             ("one was left out", &[&["+v1"], &["-v1", "+s1"]], 0),
             ("an older one won", &[&["+v2", "+s1"], &["-v2", "-s1", "+v1"]], 3),
             ("for a moment", &[&["+v1"], &["-v1"], &["+v1"], &["-v1", "+s1"]], 1),
+            ("a leaver came back", &[&["+r"], &["-r"], &["+r"], &["-r", "+s1"]], 1),
             ("never stored", &[&["+v1"]], 2),
         ];
         for (name, log, expected) in cases {
