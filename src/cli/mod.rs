@@ -43,6 +43,7 @@ mod schema_file;
 mod serve;
 mod serve_testing;
 mod store;
+mod store_schema;
 mod subject;
 mod text_file;
 mod tls;

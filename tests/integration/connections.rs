@@ -221,8 +221,10 @@ async fn strangers_do_not_come_between_the_nodes() {
     for node in &cluster.nodes {
         // A busy machine opens them so slowly that the first are ended for their silence before the listener is full.
         let crowd = eventually("strangers give way", SETTLE_LIMIT, async || {
+            let name = "quorate_connections_ended_total{listener=\"peer\",reason=\"gave_way\"}";
+            let before = metric(node, name).await;
             let crowd = silent(&node.peer_address, 2_000).await;
-            let given = metric(node, "quorate_connections_ended_total{listener=\"peer\",reason=\"gave_way\"}").await;
+            let given = metric(node, name).await - before;
             if given >= 900.0 { Ok(crowd) } else { Err(given) }
         });
         held.extend(crowd.await);

@@ -10,13 +10,13 @@ use serde_json::json;
 
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, misfit};
-use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{Output, note};
 use crate::cli::relationship_syntax::{RelationshipText, relationship_to_wire};
-use crate::model::{Language, Tuple};
-use crate::schema::{self, Schema};
-use crate::wire::authzed::v1::ReadSchemaRequest;
+use crate::cli::store_schema;
+use crate::model::Tuple;
+use crate::schema::Schema;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -43,7 +43,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     const WITHOUT: &str = "to check the mapping without the schema of a cluster, add --no-schema";
     let schema = match args.no_schema {
         true => None,
-        false => Some(schema(connection).await.map_err(|failure| failure.hint(WITHOUT))?),
+        false => Some(store_schema::read(connection).await.map_err(|failure| failure.hint(WITHOUT))?),
     };
     let (language, schema) = schema.unzip();
     let mapping = Arc::new(schema.iter().fold(mapping.in_language(language), Mapping::under_schema));
@@ -78,17 +78,6 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     Ok(if is_good { Exit::Done } else { Exit::Failed })
 }
 
-/// The schema of the store, and its language.
-pub(super) async fn schema(connection: &ConnectionArgs) -> Result<(Language, Schema), Failure> {
-    let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
-    // Only the nodes know the language of a store, but no schema is valid in both.
-    let read = |language| schema::read(language, &text).map(|schema| (language, schema));
-    read(Language::Spicedb)
-        .or_else(|error| read(Language::Openfga).map_err(|_| error))
-        .map_err(|error| Failure::new(format!("the schema cannot be read: {error}")))
-}
-
 /// The mapping for the store, and its schema; `None` if it has none yet, the key may not read it, or nobody answers. Only
 /// a mapping with values cannot do without: the schema says whether `string:{name}` is one.
 pub(super) async fn for_store(
@@ -96,7 +85,7 @@ pub(super) async fn for_store(
     mapping: Mapping,
 ) -> Result<(Arc<Mapping>, Option<Schema>), Failure> {
     const NEEDED: &str = "a mapping whose subjects have types such as `int` or `string` needs to read the schema";
-    match schema(connection).await {
+    match store_schema::read(connection).await {
         Ok((language, schema)) => {
             Ok((Arc::new(mapping.in_language(Some(language)).under_schema(&schema)), Some(schema)))
         }

@@ -78,7 +78,7 @@ pub(in crate::cli::connect) struct CheckArgs {
 pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Result<Exit, Failure> {
     let outline = args.target.outline()?;
     let to = args.target.to()?;
-    let (_, schema) = crate::cli::connect::check::schema(connection).await?;
+    let (_, schema) = crate::cli::store_schema::read(connection).await?;
     let mut output = Output::new();
     match outline.what() {
         OutputContent::Permissions { questions, .. } => {

@@ -5,26 +5,21 @@ use serde_json::json;
 
 use super::expired::Expired;
 use super::format::RelationshipFile;
-use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::line_reader::{LineError, Records as _};
 use crate::cli::output::{counted, note, print_line};
 use crate::cli::relationship_syntax::relationship_to_wire;
+use crate::cli::store_schema;
 use crate::cli::value_speller::spell;
 use crate::model::Language;
-use crate::schema::{self, Schema};
-use crate::wire::authzed::v1::ReadSchemaRequest;
+use crate::schema::Schema;
 
 /// The file is read up to this many faults.
 const MOST_FAULTS: usize = 100;
 
 pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> Result<Exit, Failure> {
-    let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
-    let read = |language| schema::read(language, &text).map(|schema| (language, schema));
-    let schema = read(Language::Spicedb).or_else(|_| read(Language::Openfga));
-    let (language, schema) =
-        schema.map_err(|error| Failure::new(format!("the store's schema cannot be read: {error}")))?;
+    let (language, schema) = store_schema::read(connection).await?;
     let judged = tokio::task::spawn_blocking(move || judge(language, &schema, file)).await;
     let Verdict { valid, faults, expired } =
         judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;

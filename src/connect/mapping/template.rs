@@ -3,8 +3,7 @@
 
 use std::fmt;
 
-use quorate_core::model::{NameError, ObjectId, RelationName, TypeName};
-use quorate_core::model::{escape_id, needs_escape};
+use quorate_core::model::{NameError, ObjectId, RelationName, TypeName, escape_id, needs_escape};
 
 use super::parser::{Fault, Quoted};
 use crate::mapping::TableName;
