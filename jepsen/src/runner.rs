@@ -25,6 +25,9 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 /// their progress.
 const SOURCE_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_AT_SOURCE: Duration = Duration::from_millis(200);
+/// How much longer than planned the load may last, and the time between two looks at the faults meanwhile.
+const OVERTIME: Duration = Duration::from_secs(120);
+const LOOK_AT_FAULTS: Duration = Duration::from_millis(200);
 /// How long clients may take to end after the load stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
 /// How many watchers there are. The last of them watches the other store.
@@ -180,7 +183,8 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let mut nemeses = JoinSet::new();
     let tracks = nemesis::schedule(options.seed, options.seconds, options.voters, ground, &options.faults);
     for (track, steps) in (1..).zip(nemesis::spaced(tracks, options.apart)) {
-        nemeses.spawn(nemesis::run(stage.clone(), track, steps, Arc::clone(&faults)));
+        let needed = options.thresholds.by_kind.clone();
+        nemeses.spawn(nemesis::run(stage.clone(), track, steps, needed, Arc::clone(&faults)));
     }
     let mut tasks = workload::start(&stage, options.factor);
     if let Some(source) = source {
@@ -193,6 +197,9 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let (on_the, look) = (stage.clone(), Arc::clone(&lookout));
     tasks.spawn(async move { look.stand(&on_the).await });
     let seconds = load(&stage, options, &lookout).await;
+    if seconds == options.seconds {
+        overtime(&options.thresholds, &faults).await;
+    }
 
     stage.stop.cancel();
     // Faults end first, since each undoes itself.
@@ -298,6 +305,19 @@ async fn load(stage: &RunContext, options: &Options, lookout: &Monitor) -> u64 {
     }
     tokio::time::sleep(whole.saturating_sub(begun.elapsed())).await;
     options.seconds
+}
+
+/// Lets the load go on while needed faults are missing: on a slow machine, a track falls behind its schedule.
+async fn overtime(thresholds: &Thresholds, faults: &Mutex<Vec<FaultRecord>>) {
+    let needed = &thresholds.by_kind;
+    let is_short = || {
+        let faults = faults.lock().expect("nothing panics while it holds the faults");
+        needed.keys().any(|kind| nemesis::is_missing(*kind, needed, &faults))
+    };
+    let began = Instant::now();
+    while is_short() && began.elapsed() < OVERTIME {
+        tokio::time::sleep(LOOK_AT_FAULTS).await;
+    }
 }
 
 /// Whether a property of `looks_for` is broken in what happened so far, up to some index. This only decides when a run

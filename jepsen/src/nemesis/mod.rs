@@ -11,6 +11,7 @@ mod schedule;
 
 pub use schedule::{Step, least, least_faults, possible, schedule, spaced};
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
-use crate::history::FaultRecord;
+use crate::history::{FaultKind, FaultRecord};
 use crate::workload::RunContext;
 
 /// How long a fault waits for a leader to be known.
@@ -26,38 +27,64 @@ const LEADER: Duration = Duration::from_secs(5);
 /// The least pause before the next fault, if one took longer than its slot.
 const BREATH: Duration = Duration::from_secs(1);
 
-/// Runs one track of the schedule until it ends or the load stops, and undoes all that it did.
-pub async fn run(stage: RunContext, track: u64, steps: Vec<Step>, faults: Arc<Mutex<Vec<FaultRecord>>>) {
+/// Runs one track of the schedule until it ends or the load stops, and undoes all that it did. After its last step, it
+/// repeats the kinds that have had an effect less often than `needed` says.
+pub async fn run(
+    stage: RunContext,
+    track: u64,
+    steps: Vec<Step>,
+    needed: BTreeMap<FaultKind, u64>,
+    faults: Arc<Mutex<Vec<FaultRecord>>>,
+) {
     let mut random = StdRng::seed_from_u64(stage.seed.wrapping_add(track));
     let began = tokio::time::Instant::now();
-    for step in steps {
+    let lock = || faults.lock().expect("nothing panics while it holds the faults");
+    let repeated = std::iter::from_fn(|| repetition(&steps, &needed, &lock()));
+    for step in steps.iter().copied().chain(repeated) {
         let at = (began + step.at).max(tokio::time::Instant::now() + BREATH);
         tokio::select! {
             () = tokio::time::sleep_until(at) => {}
             () = stage.stop.cancelled() => return,
         }
-        let name = step.kind.name();
-        let leader = leader(&stage).await;
-        let from = stage.recorder.now();
-        stage.recorder.note(name, json!({"phase": "begin", "leader": leader}));
-        let luck = random.random_range(0..u64::MAX);
-        let injected = injection::inflict(&stage, step, leader, luck).await;
-        let until = stage.recorder.now();
-        stage.recorder.note(
-            name,
-            json!({"phase": "end", "nodes": injected.nodes, "effective": injected.effective, "detail": injected.detail}),
-        );
-        let record = FaultRecord {
-            kind: step.kind,
-            nodes: injected.nodes,
-            leader,
-            from,
-            until,
-            effective: injected.effective,
-            recovered_after: None,
-            detail: injected.detail,
-        };
-        faults.lock().expect("nothing panics while it holds the faults").push(record);
+        let record = inject(&stage, step, random.random_range(0..u64::MAX)).await;
+        lock().push(record);
+    }
+}
+
+/// Whether a kind of fault has had an effect less often than is needed.
+#[must_use]
+pub fn is_missing(kind: FaultKind, needed: &BTreeMap<FaultKind, u64>, faults: &[FaultRecord]) -> bool {
+    let effective = faults.iter().filter(|fault| fault.kind == kind && fault.effective == Some(true));
+    needed.get(&kind).is_some_and(|needed| (effective.count() as u64) < *needed)
+}
+
+/// The step of a track to do again. Of several missing kinds, it is the one that was not tried for the longest time.
+fn repetition(steps: &[Step], needed: &BTreeMap<FaultKind, u64>, faults: &[FaultRecord]) -> Option<Step> {
+    let missing = steps.iter().filter(|step| step.is_last && is_missing(step.kind, needed, faults));
+    missing.min_by_key(|step| faults.iter().rposition(|fault| fault.kind == step.kind)).copied()
+}
+
+/// Injects one fault, and notes its beginning and its end in the history.
+async fn inject(stage: &RunContext, step: Step, luck: u64) -> FaultRecord {
+    let name = step.kind.name();
+    let leader = leader(stage).await;
+    let from = stage.recorder.now();
+    stage.recorder.note(name, json!({"phase": "begin", "leader": leader}));
+    let injected = injection::inflict(stage, step, leader, luck).await;
+    let until = stage.recorder.now();
+    stage.recorder.note(
+        name,
+        json!({"phase": "end", "nodes": injected.nodes, "effective": injected.effective, "detail": injected.detail}),
+    );
+    FaultRecord {
+        kind: step.kind,
+        nodes: injected.nodes,
+        leader,
+        from,
+        until,
+        effective: injected.effective,
+        recovered_after: None,
+        detail: injected.detail,
     }
 }
 
@@ -72,4 +99,30 @@ async fn leader(stage: &RunContext) -> Option<usize> {
         }
     };
     tokio::time::timeout(LEADER, asked).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Capabilities;
+
+    fn record(kind: FaultKind, effective: bool) -> FaultRecord {
+        let (nodes, effective, detail) = (vec![1], Some(effective), serde_json::Value::Null);
+        FaultRecord { kind, nodes, leader: None, from: 0, until: 1, effective, recovered_after: None, detail }
+    }
+
+    #[test]
+    fn faults_without_an_effect_are_repeated_in_turn_until_there_are_enough() {
+        use FaultKind::{Install, Kill, Restart, Split};
+        let steps = schedule(11, 170, 5, &Capabilities::firm(), &[Restart, Install, Kill]).concat();
+        // No step of this track is a split.
+        let needed = BTreeMap::from([(Restart, 1), (Install, 1), (Split, 1)]);
+        let mut faults = vec![record(Restart, false), record(Kill, false), record(Install, false)];
+        for (kind, effective) in [(Restart, false), (Install, true), (Restart, true)] {
+            assert_eq!(repetition(&steps, &needed, &faults).map(|step| step.kind), Some(kind));
+            faults.push(record(kind, effective));
+        }
+        assert_eq!(repetition(&steps, &needed, &faults), None);
+        assert!(is_missing(Split, &needed, &faults) && !is_missing(Kill, &needed, &faults));
+    }
 }
