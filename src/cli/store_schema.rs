@@ -3,16 +3,18 @@
 use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use super::failure::Failure;
 use crate::model::Language;
-use crate::schema::{self, Schema};
+use crate::schema::{self, Schema, SchemaError};
 use crate::wire::authzed::v1::ReadSchemaRequest;
 
 /// The schema of the store, and its language.
 pub(super) async fn read(connection: &ConnectionArgs) -> Result<(Language, Schema), Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
-    // Only the nodes know the language of a store, but no schema is valid in both.
-    let read = |language| schema::read(language, &text).map(|schema| (language, schema));
-    read(Language::Spicedb)
-        .or_else(|error| read(Language::Openfga).map_err(|_| error))
-        .map_err(|error| Failure::new(format!("the schema cannot be read: {error}")))
+    parse(&text).map_err(|error| Failure::new(format!("the schema cannot be read: {error}")))
+}
+
+/// Only the nodes know the language of a store, but no schema is valid in both.
+pub(super) fn parse(text: &str) -> Result<(Language, Schema), SchemaError> {
+    let read = |language| schema::read(language, text).map(|schema| (language, schema));
+    read(Language::Spicedb).or_else(|error| read(Language::Openfga).map_err(|_| error))
 }

@@ -4,15 +4,12 @@ pub(super) use await_enforced::AwaitArgs;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::cli::connection::DEFAULT_TIMEOUT;
 use crate::cli::output::Output;
-use crate::model::Language;
-use crate::schema;
-use crate::schema::{Question, Schema, SchemaError, stored_for};
-use crate::wire::authzed::v1::ReadSchemaRequest;
+use crate::schema::{Question, stored_for};
 
 use super::connection::ConnectionArgs;
 use super::failure::{Exit, Failure};
+use super::store_schema;
 
 mod await_enforced;
 mod explain;
@@ -79,11 +76,8 @@ pub(super) struct ScopeArgs {
 }
 
 pub(super) async fn scope(connection: &ConnectionArgs, args: ScopeArgs) -> Result<Exit, Failure> {
-    let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let answer = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?;
-    let failed = |error: String| Failure::new(error);
-    let schema = read(&answer.schema_text).map_err(|error| failed(error.to_string()))?;
-    let relations = stored_for(&schema, &args.questions).map_err(|error| failed(error.to_string()))?;
+    let (_, schema) = store_schema::read(connection).await?;
+    let relations = stored_for(&schema, &args.questions).map_err(|error| Failure::new(error.to_string()))?;
     let mut output = Output::new();
     for (definition, relation) in &relations {
         if connection.json {
@@ -103,17 +97,13 @@ pub(super) async fn scope(connection: &ConnectionArgs, args: ScopeArgs) -> Resul
     Ok(Exit::Done)
 }
 
-/// Reads the schema of a store. The answer does not name its language, but no text is a schema in both.
-fn read(text: &str) -> Result<Schema, SchemaError> {
-    schema::read(Language::Spicedb, text).or_else(|error| schema::read(Language::Openfga, text).map_err(|_| error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_schema_is_read_in_the_language_of_its_store() {
+        let read = |text| store_schema::parse(text).map(|(_, schema)| schema);
         let questions = ["doc#can_view".parse().expect("valid")];
         for text in [
             "definition user {}\ndefinition doc { relation viewer: user\n permission can_view = viewer }",
