@@ -36,8 +36,8 @@ const LINKED_PAGE_ROWS: usize = 1_000;
 const KEYS_PER_CALL: usize = 1_000;
 /// The most keys of a table that are remembered from the first side, eight bytes each. The cluster is asked for the others.
 const KNOWN_KEYS: usize = 4 << 20;
-/// The rows of one side that are read in a second: a million rows take less than ten minutes.
-const ROWS_PER_SECOND: u32 = 5_000;
+/// The rows of one side that are read in a second: a million rows take less than ten minutes, and less than 2 % of a core.
+const ROWS_PER_SECOND: u32 = 4_000;
 /// The least time between the beginnings of two passes.
 const PASS: Duration = Duration::from_secs(5);
 /// How often the server is asked how far its log is.
