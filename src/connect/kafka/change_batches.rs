@@ -54,13 +54,16 @@ pub(super) struct BatchBuilder {
     pub(super) most_rows: usize,
     /// Ignores deletions sent before this time: the cluster lacks these rows, and they are not sent again.
     pub(super) forgets_before: i64,
+    /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
+    /// was read before them would lose against changes that Debezium repeats.
+    pub(super) is_loading: bool,
 }
 
 impl BatchBuilder {
     pub(super) fn new(tables: Tables, place: TopicsPosition) -> Self {
         let (decoder, batch) = (Decoder::default(), Batch::default());
         let (most_rows, forgets_before) = (CALL_ROWS, i64::MIN);
-        Self { tables, place, decoder, batch, most_rows, forgets_before }
+        Self { tables, place, decoder, batch, most_rows, forgets_before, is_loading: false }
     }
 
     /// Whether the batch should be stored before more is read.
@@ -131,7 +134,12 @@ impl BatchBuilder {
         let key = self.key(message)?;
         self.follows_deletion(message, matches!(state, State::Gone));
         let is_void = origin.as_ref().is_some_and(|origin| self.is_void(topic, origin));
-        let version = self.place.order.version((topic, message.partition), origin.as_ref());
+        let version = match origin.map(|origin| origin.snapshot) {
+            Some(SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End) if self.is_loading => {
+                self.place.order.of_snapshot()
+            }
+            _ => self.place.order.version((topic, message.partition), origin.as_ref()),
+        };
         if !is_void {
             self.add(message, key, Change { version, state });
         }
@@ -187,9 +195,9 @@ impl BatchBuilder {
         let emptied = &mut self.place.emptied;
         match origin.snapshot {
             SnapshotMarker::Part => _ = emptied.remove(topic),
-            // The log may have been reset before this snapshot, so older positions cannot be compared any more.
+            // The log may have been reset before this snapshot: then what lies behind it cannot be compared any more.
             SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End if !self.place.order.reads(origin) => {
-                emptied.clear()
+                emptied.retain(|_, at| !origin.is_anew && Some(*at) <= origin.position);
             }
             SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End | SnapshotMarker::No => {}
         }

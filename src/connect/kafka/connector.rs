@@ -306,7 +306,8 @@ impl KafkaConnector {
             }
         }
         if let Some((name, _)) = topics.iter().find(|(name, topic)| reader.topics().get(*name) != Some(*topic)) {
-            return Err(ConnectorError::Later(format!("topic {name} has more partitions")));
+            let news = if reader.topics().contains_key(name) { "has more partitions" } else { "was created" };
+            return Err(ConnectorError::Later(format!("topic {name} {news}")));
         }
         found.forgets(&feed.place).map_or(Ok(()), |said| Err(ConnectorError::Altered(said)))
     }

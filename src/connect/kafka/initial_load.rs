@@ -131,7 +131,7 @@ pub(super) async fn read<C: ConnectorApi>(
     sender.hold.begin_reconcile(sender.place.to_bytes()).await?;
     feed.place = sender.place.clone();
     feed.tables.forget();
-    feed.most_rows = USUAL_ROWS;
+    (feed.most_rows, feed.is_loading) = (USUAL_ROWS, true);
     feed.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPEATS_MS;
     let ends = broker.offsets(topics, PartitionEnd::Last).await?;
     let mut all: BTreeMap<&String, NewestMessages> =
@@ -180,7 +180,7 @@ pub(super) async fn read<C: ConnectorApi>(
     }
     (feed.place.topics, feed.place.time, feed.place.emptied) = (place, time, emptied);
     feed.place.resume(snapshots.unfinished());
-    (feed.most_rows, feed.forgets_before) = (CALL_ROWS, i64::MIN);
+    (feed.most_rows, feed.forgets_before, feed.is_loading) = (CALL_ROWS, i64::MIN, false);
     sender.batch(feed.take(), false).await?;
     Ok(true)
 }

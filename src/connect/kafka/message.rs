@@ -61,6 +61,8 @@ pub(super) struct Origin {
     pub(super) is_anew: bool,
     /// When it was committed, in milliseconds since 1970.
     pub(super) time: Option<i64>,
+    /// When Debezium processed it, by its own clock.
+    pub(super) processed: Option<i64>,
 }
 
 /// What Debezium reports about the order of commits.
@@ -163,7 +165,8 @@ impl Decoder {
         };
         let transaction = raw.get("transaction").and_then(|it| object(it.get()).ok());
         let change = transaction.and_then(|it| it.get("total_order")?.as_u64());
-        let origin = Some(origin(&object(source.get())?, change));
+        let processed = raw.get("ts_ms").and_then(|time| time.get().parse().ok());
+        let origin = Some(origin(&object(source.get())?, change, processed));
         let said = match op.get() {
             "\"c\"" | "\"u\"" | "\"r\"" => {
                 let after = raw.get("after").map_or("null", |after| after.get());
@@ -253,7 +256,7 @@ fn gtid(id: &str) -> Option<(u64, u64)> {
 }
 
 /// The origin of the `change`th change of a transaction, if it is counted.
-fn origin(source: &Map<String, Json>, change: Option<u64>) -> Origin {
+fn origin(source: &Map<String, Json>, change: Option<u64>, processed: Option<i64>) -> Origin {
     let number = |name: &str| source.get(name).and_then(Json::as_u64);
     let text = |name: &str| source.get(name).and_then(Json::as_str);
     // MySQL and MariaDB: combines the number of the file and the position in it. The result has 56 bits, like PostgreSQL's
@@ -289,6 +292,7 @@ fn origin(source: &Map<String, Json>, change: Option<u64>) -> Origin {
         snapshot,
         is_anew,
         time: source.get("ts_ms").and_then(Json::as_i64),
+        processed,
     }
 }
 

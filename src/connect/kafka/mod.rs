@@ -6,6 +6,7 @@ mod broker;
 mod change_batches;
 mod column_types;
 mod connector;
+mod horizons;
 mod ingest;
 mod initial_load;
 mod message;
@@ -14,6 +15,7 @@ mod position;
 mod preview;
 mod tables;
 mod transactions;
+mod version_order;
 
 pub use address::Address;
 pub use connector::KafkaConnector;

@@ -55,6 +55,26 @@ const SHOP_EXPECTED: &str = "
 SELECT concat('shelf:', id, '#parent@shelf:', parent) FROM shop.shelves WHERE parent IS NOT NULL
 UNION SELECT concat('shelf:', shelf, '#keeper@user:', name) FROM shop.staff WHERE active";
 
+/// The table by which Debezium is told to read others again.
+const SIGNALS: &str = "CREATE TABLE signals (id varchar(42) PRIMARY KEY, type varchar(32) NOT NULL, data text)";
+
+/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again.
+const MIGRATION: &str = r#"
+BEGIN;
+ALTER TABLE folders RENAME TO away;
+DELETE FROM away WHERE id = 1000;
+ALTER TABLE away RENAME TO folders;
+INSERT INTO signals
+    VALUES (gen_random_uuid(), 'execute-snapshot', '{"type": "blocking", "data-collections": ["public.folders"]}');
+COMMIT"#;
+
+const SHOP_MIGRATION: &str = r#"
+USE shop;
+RENAME TABLE shelves TO away;
+DELETE FROM away WHERE id = 1000;
+RENAME TABLE away TO shelves;
+INSERT INTO signals VALUES (uuid(), 'execute-snapshot', '{"type": "blocking", "data-collections": ["shop.shelves"]}')"#;
+
 fn settings(postgres: &Postgres) -> String {
     let url = postgres.url();
     let (host, port) = url.split(['@', '/']).nth(3).and_then(|host| host.split_once(':')).expect("it names both");
@@ -102,8 +122,11 @@ impl Bench {
         let postgres = Postgres::start(database).await?;
         let maria = MariaDb::start(shop).await;
         postgres.sql(TABLES);
-        maria.sql(SHOP_TABLES);
-        let connectors = [("crm", settings(&postgres)), ("shop", maria.settings("shop"))];
+        postgres.sql(SIGNALS);
+        maria.sql(&format!("{SHOP_TABLES}{SIGNALS}"));
+        let shop = format!("{}signal.data.collection=shop.signals\n", maria.settings("shop"));
+        let crm = format!("{}signal.data.collection=public.signals\n", settings(&postgres));
+        let connectors = [("crm", crm), ("shop", shop)];
         let debezium = Debezium::start([broker, secured, controller, rest], connectors).await?;
         let written = cluster.client(0).write_schema(&format!("{SCHEMA}{SHOP_SCHEMA}")).await.expect("a valid schema");
         let passes = Passes::watch(cluster.clients(), written);
@@ -158,11 +181,22 @@ impl Bench {
         .await;
     }
 
+    /// Deletes a row in a way that the table's topic does not show.
+    async fn change_under_another_name(&self) {
+        self.postgres.sql("INSERT INTO folders VALUES (1000, 1)");
+        self.maria.sql("INSERT INTO shop.shelves VALUES (1000, 1)");
+        self.compare("before a table has another name").await;
+        self.postgres.sql(MIGRATION);
+        self.maria.sql(SHOP_MIGRATION);
+        self.compare("after a table had another name").await;
+    }
+
     /// Changes both databases for a while.
     async fn change(&self, random: &mut StdRng) {
         let mut psql = self.postgres.psql();
         let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("psql starts");
-        let script: String = (0..100).map(|_| transaction(random)).collect();
+        // Debezium sends what is changed under another name to another topic: see `change_under_another_name`.
+        let script: String = (0..100).map(|_| transaction(random, false)).collect();
         let mut input = psql.stdin.take().expect("it was piped");
         let writing = tokio::task::spawn_blocking(move || {
             input.write_all(script.as_bytes()).expect("psql reads");
@@ -203,6 +237,8 @@ async fn relationships_follow_databases_behind_debezium() {
                 crm.kill().await.expect("it runs");
                 shop.kill().await.expect("it runs");
                 (crm, shop) = (bench.connector("crm"), bench.connector("shop"));
+                // The next round's crash repeats events from before its snapshot.
+                bench.change_under_another_name().await;
             }
             1 => {
                 bench.debezium.crash_connect();
@@ -218,6 +254,7 @@ async fn relationships_follow_databases_behind_debezium() {
         }
         bench.change(&mut random).await;
         bench.compare(&format!("after round {round}")).await;
+        say(&format!("debezium: round {round} ended after {:.0?}", since.elapsed()));
         if since.elapsed() > lasts {
             break;
         }

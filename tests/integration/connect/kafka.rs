@@ -217,6 +217,41 @@ async fn rows_that_debezium_did_not_find_again_are_gone() {
     assert_eq!(run(&["--reconcile"]).await, BTreeSet::from(expected), "old messages are still there");
 }
 
+/// An event of a running Debezium about the row 1 of a table, in the `number`th transaction.
+fn change(table: &str, op: char, number: u64, processed: i64) -> Record {
+    let (marker, column) =
+        (if op == 'r' { "last" } else { "false" }, if table == "folders" { "parent_id" } else { "person" });
+    let (position, committed) = (number * 100, 1_700_000_000_000 + number);
+    let sequence = format!(r#""[\"{position}\",\"{position}\"]""#);
+    let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":{sequence},"ts_ms":{committed}}}"#);
+    let time = jiff::Timestamp::now().as_millisecond() + processed;
+    let value = format!(r#"{{"op":"{op}","after":{{"id":1,"{column}":7}},"source":{source},"ts_ms":{time}}}"#);
+    Record::new(format!("crm.public.{table}"), value).key(r#"{"id":1}"#).timestamp(time)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_that_debezium_repeats_after_a_blocking_snapshot_stays_revoked() {
+    // The revocation and the snapshot are followed, or are there at the first start. Topics are then read by their names.
+    for (followed, revoked, read) in [(true, "passes", "folders"), (false, "folders", "passes")] {
+        let bench = Bench::new(&["crm.public.folders", "crm.public.passes"]).await;
+        let run = async || {
+            let ran = bench.run(&["run", "--once"], "crm").await;
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+            bench.relationships().await
+        };
+        bench.send(change(revoked, 'c', 1, 0)).await;
+        if followed {
+            assert_eq!(run().await.len(), 1);
+        }
+        bench.send(change(revoked, 'd', 2, 1)).await;
+        bench.send(change(read, 'r', 3, 2)).await;
+        let expected = run().await;
+        assert!(expected.len() == 1 && expected.iter().all(|given| given.starts_with(&read[..4])), "{expected:?}");
+        bench.send(change(revoked, 'c', 1, 3)).await;
+        assert_eq!(run().await, expected, "followed: {followed}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn relationships_follow_topics_through_crashes() {
     let mut bench = Bench::new(&["folders", "passes"]).await;

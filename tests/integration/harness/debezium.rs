@@ -95,11 +95,12 @@ impl Debezium {
             ),
         )
         .expect("writable");
+        // With the default of a minute, Connect would never store its position between two crashes.
         fs::write(
             path("worker.properties"),
             format!(
                 "bootstrap.servers={broker}\nlisteners=http://{rest}\nplugin.discovery=service_load\noffset.storage.file.filename={}\n\
-                 key.converter=org.apache.kafka.connect.json.JsonConverter\n\
+                 offset.flush.interval.ms=8000\nkey.converter=org.apache.kafka.connect.json.JsonConverter\n\
                  value.converter=org.apache.kafka.connect.json.JsonConverter\n",
                 path("offsets").display()
             ),
