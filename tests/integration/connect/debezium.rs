@@ -58,14 +58,15 @@ UNION SELECT concat('shelf:', shelf, '#keeper@user:', name) FROM shop.staff WHER
 /// The table by which Debezium is told to read others again.
 const SIGNALS: &str = "CREATE TABLE signals (id varchar(42) PRIMARY KEY, type varchar(32) NOT NULL, data text)";
 
-/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again.
+/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again. Not `folders`, whose
+/// columns change: Debezium 3.7 fails if it repeats changes with other columns than a snapshot has just found.
 const MIGRATION: &str = r#"
 BEGIN;
-ALTER TABLE folders RENAME TO away;
+ALTER TABLE documents RENAME TO away;
 DELETE FROM away WHERE id = 1000;
-ALTER TABLE away RENAME TO folders;
+ALTER TABLE away RENAME TO documents;
 INSERT INTO signals
-    VALUES (gen_random_uuid(), 'execute-snapshot', '{"type": "blocking", "data-collections": ["public.folders"]}');
+    VALUES (gen_random_uuid(), 'execute-snapshot', '{"type": "blocking", "data-collections": ["public.documents"]}');
 COMMIT"#;
 
 const SHOP_MIGRATION: &str = r#"
@@ -166,25 +167,23 @@ impl Bench {
             if found == expected {
                 return Ok(());
             }
+            let errors = self.debezium.log();
+            assert!(!errors.contains("Task is being killed"), "{when}: Debezium has given up: {errors}");
             let stale: Vec<_> = found.difference(&expected).take(9).collect();
             let missing: Vec<_> = expected.difference(&found).take(9).collect();
             let log = std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
             let listed = run_at(&self.cluster, 0, &["connect", "sources", "list"]).await;
             let rows = run_at(&self.cluster, 0, &["connect", "sources", "rows", "crm"]).await;
-            Err(format!(
-                "stale: {stale:?}, missing: {missing:?}\n{}\n{}\n{log}\n{}",
-                listed.out,
-                rows.out,
-                self.debezium.log()
-            ))
+            Err(format!("stale: {stale:?}, missing: {missing:?}\n{}\n{}\n{log}\n{errors}", listed.out, rows.out))
         })
         .await;
     }
 
     /// Deletes a row in a way that the table's topic does not show.
     async fn change_under_another_name(&self) {
-        self.postgres.sql("INSERT INTO folders VALUES (1000, 1)");
-        self.maria.sql("INSERT INTO shop.shelves VALUES (1000, 1)");
+        // One row stays: the snapshot of an empty table says nothing.
+        self.postgres.sql("INSERT INTO documents VALUES (1000, 1), (1001, 1) ON CONFLICT DO NOTHING");
+        self.maria.sql("INSERT IGNORE INTO shop.shelves VALUES (1000, 1), (1001, 1)");
         self.compare("before a table has another name").await;
         self.postgres.sql(MIGRATION);
         self.maria.sql(SHOP_MIGRATION);
