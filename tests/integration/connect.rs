@@ -97,13 +97,20 @@ SELECT DISTINCT line FROM (
     UNION ALL SELECT format('pass:%s#holder@user:%s', id, person) FROM passes
 ) AS given (line) ORDER BY line";
 
-/// A transaction of a small application, some of which are rolled back. With `renames`, some change a table while it has
-/// another name.
-fn transaction(random: &mut StdRng, renames: bool) -> String {
+/// How far transactions alter tables; each includes those before it. The value is the end of the numbers that are drawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Alterations {
+    ReplicaIdentities = 112,
+    Columns = 114,
+    Names = 116,
+}
+
+/// A transaction of a small application, some of which are rolled back.
+fn transaction(random: &mut StdRng, alterations: Alterations) -> String {
     let mut sql = String::from("BEGIN;\n");
     for _ in 0..random.random_range(1..6) {
         let (id, other) = (random.random_range(0..25), random.random_range(0..12));
-        let statement = match random.random_range(0..if renames { 116 } else { 114 }) {
+        let statement = match random.random_range(0..alterations as i32) {
             0..12 => {
                 format!("INSERT INTO folders VALUES ({id}, {other}) ON CONFLICT (id) DO UPDATE SET parent_id = {other}")
             }
@@ -130,12 +137,12 @@ fn transaction(random: &mut StdRng, renames: bool) -> String {
             80..92 => format!("INSERT INTO grants VALUES ({id}, {other}, 'p{}') ON CONFLICT (id) DO NOTHING", id % 3),
             92..97 => format!("DELETE FROM grants WHERE id = {id}"),
             97 => "TRUNCATE members, grants, passes".to_owned(),
-            98 => "ALTER TABLE folders ADD COLUMN IF NOT EXISTS colour text DEFAULT 'red'".to_owned(),
-            99 => "ALTER TABLE folders DROP COLUMN IF EXISTS colour".to_owned(),
+            98 => "ALTER TABLE folders REPLICA IDENTITY FULL".to_owned(),
+            99 => "ALTER TABLE folders REPLICA IDENTITY DEFAULT".to_owned(),
             100..107 => format!("INSERT INTO passes (person) VALUES ('p{other}')"),
             107..112 => "DELETE FROM passes WHERE id = (SELECT min(id) FROM passes)".to_owned(),
-            112 => "ALTER TABLE folders REPLICA IDENTITY FULL".to_owned(),
-            113 => "ALTER TABLE folders REPLICA IDENTITY DEFAULT".to_owned(),
+            112 => "ALTER TABLE folders ADD COLUMN IF NOT EXISTS colour text DEFAULT 'red'".to_owned(),
+            113 => "ALTER TABLE folders DROP COLUMN IF EXISTS colour".to_owned(),
             // A table is what it is, wherever it stands and whatever it is called.
             114 => format!(
                 "ALTER TABLE folders RENAME TO away;\nDELETE FROM away WHERE id = {id};\nALTER TABLE away RENAME TO folders"
@@ -254,7 +261,7 @@ impl Bench {
         while Instant::now() < until {
             let mut psql = self.postgres.psql();
             let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("psql starts");
-            let script: String = (0..60).map(|_| transaction(random, true)).collect();
+            let script: String = (0..60).map(|_| transaction(random, Alterations::Names)).collect();
             let mut input = psql.stdin.take().expect("it was piped");
             let writing = tokio::task::spawn_blocking(move || {
                 input.write_all(script.as_bytes()).expect("psql reads");

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::revocation_watch::Passes;
-use super::{EXPECTED, MAPPING, SCHEMA, TABLES, transaction};
+use super::{Alterations, EXPECTED, MAPPING, SCHEMA, TABLES, transaction};
 use crate::harness::{
     Cluster, Debezium, KEY, MariaDb, Postgres, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, say,
 };
@@ -58,8 +58,7 @@ UNION SELECT concat('shelf:', shelf, '#keeper@user:', name) FROM shop.staff WHER
 /// The table by which Debezium is told to read others again.
 const SIGNALS: &str = "CREATE TABLE signals (id varchar(42) PRIMARY KEY, type varchar(32) NOT NULL, data text)";
 
-/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again. Not `folders`, whose
-/// columns change: Debezium 3.7 fails if it repeats changes with other columns than a snapshot has just found.
+/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again.
 const MIGRATION: &str = r#"
 BEGIN;
 ALTER TABLE documents RENAME TO away;
@@ -191,11 +190,10 @@ impl Bench {
     }
 
     /// Changes both databases for a while.
-    async fn change(&self, random: &mut StdRng) {
+    async fn change(&self, random: &mut StdRng, alterations: Alterations) {
         let mut psql = self.postgres.psql();
         let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("psql starts");
-        // Debezium sends what is changed under another name to another topic: see `change_under_another_name`.
-        let script: String = (0..100).map(|_| transaction(random, false)).collect();
+        let script: String = (0..100).map(|_| transaction(random, alterations)).collect();
         let mut input = psql.stdin.take().expect("it was piped");
         let writing = tokio::task::spawn_blocking(move || {
             input.write_all(script.as_bytes()).expect("psql reads");
@@ -229,32 +227,40 @@ async fn relationships_follow_databases_behind_debezium() {
     bench.compare("after the first snapshots").await;
 
     let (since, lasts) = (Instant::now(), Duration::from_secs(seconds.unwrap_or(120)));
+    let mut has_renamed = false;
     for round in 0.. {
-        bench.change(&mut random).await;
+        // Columns change in the first half, names in the second: Debezium 3.7 fails if, after a blocking snapshot, it sends
+        // older changes of any table with other columns. Names change only with the remedy, since it loses those changes.
+        let renames = since.elapsed() > lasts / 2;
+        let alterations = if renames { Alterations::ReplicaIdentities } else { Alterations::Columns };
+        bench.change(&mut random, alterations).await;
         match round % 4 {
             0 => {
                 crm.kill().await.expect("it runs");
                 shop.kill().await.expect("it runs");
                 (crm, shop) = (bench.connector("crm"), bench.connector("shop"));
                 // The next round's crash repeats events from before its snapshot.
-                bench.change_under_another_name().await;
+                if renames {
+                    bench.change_under_another_name().await;
+                    has_renamed = true;
+                }
             }
             1 => {
                 bench.debezium.crash_connect();
-                bench.change(&mut random).await;
+                bench.change(&mut random, alterations).await;
                 bench.debezium.run_connect();
             }
             2 => {
                 bench.debezium.crash_broker();
-                bench.change(&mut random).await;
+                bench.change(&mut random, alterations).await;
                 bench.debezium.run_broker().await;
             }
             _ => {}
         }
-        bench.change(&mut random).await;
+        bench.change(&mut random, alterations).await;
         bench.compare(&format!("after round {round}")).await;
         say(&format!("debezium: round {round} ended after {:.0?}", since.elapsed()));
-        if since.elapsed() > lasts {
+        if since.elapsed() > lasts && has_renamed && round % 4 > 0 {
             break;
         }
     }

@@ -195,6 +195,8 @@ impl Drop for Debezium {
                     lines[lines.len().saturating_sub(30)..].join("\n")
                 ));
             }
+            self.home.disable_cleanup(true);
+            say(&format!("---- topics and logs are kept in {}", self.home.path().display()));
         }
     }
 }
