@@ -245,6 +245,25 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
 }
 
 #[test]
+fn changes_that_are_marked_as_rows_of_a_snapshot_are_changes() {
+    let mut feed = feed("plain");
+    // A deletion, and then a grant that Debezium repeats.
+    for message in [event("folders", 1, false, "false", 200), event("folders", 1, true, "false", 100)] {
+        let value = String::from_utf8(message.value.clone().expect("it has one")).expect("text");
+        let value = Some(value.replace(r#""snapshot":"false""#, r#""snapshot":"true""#).into_bytes());
+        feed.read(&Message { value, ..message }).expect("valid");
+    }
+    assert_eq!(outcome(feed.take()), ["folders 1 gone"]);
+    let marker = |transaction: &str| {
+        let source = r#"{"snapshot":"true","file":"bin.000001","pos":4}"#;
+        let value = format!(r#"{{"op":"c","after":{{"id":1}},"source":{source},"transaction":{transaction}}}"#);
+        let decoded = Decoder::default().value("shop", value.as_bytes()).expect("valid").expect("not null");
+        decoded.origin.expect("it has one").snapshot
+    };
+    assert_eq!([marker("null"), marker(r#"{"total_order":1}"#)], [SnapshotMarker::Whole, SnapshotMarker::No]);
+}
+
+#[test]
 fn what_follows_a_deletion_says_nothing_new_after_a_restart_either() {
     let mut feed = feed("plain");
     for message in [event("folders", 1, true, "false", 100), event("folders", 1, false, "false", 104)] {

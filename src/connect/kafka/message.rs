@@ -166,7 +166,13 @@ impl Decoder {
         let transaction = raw.get("transaction").and_then(|it| object(it.get()).ok());
         let change = transaction.and_then(|it| it.get("total_order")?.as_u64());
         let processed = raw.get("ts_ms").and_then(|time| time.get().parse().ok());
-        let origin = Some(origin(&object(source.get())?, change, processed));
+        let mut origin = origin(&object(source.get())?, change, processed);
+        // Restarted from a position within a blocking snapshot, Debezium marks all later changes as rows of a snapshot.
+        // Those of MySQL can be sent as insertions, but are of no transaction.
+        let is_binlog = matches!(origin.commits, CommitOrder::Binlog { .. });
+        if !(op.get() == "\"r\"" || (op.get() == "\"c\"" && is_binlog && change.is_none())) {
+            origin.snapshot = SnapshotMarker::No;
+        }
         let said = match op.get() {
             "\"c\"" | "\"u\"" | "\"r\"" => {
                 let after = raw.get("after").map_or("null", |after| after.get());
@@ -177,7 +183,7 @@ impl Decoder {
             "\"t\"" => RowEvent::Emptied,
             _ => RowEvent::Nothing,
         };
-        Ok(Some(DecodedMessage { said, origin }))
+        Ok(Some(DecodedMessage { said, origin: Some(origin) }))
     }
 
     /// Decodes a row without an envelope. If Debezium is configured to rewrite deletions, a field marks them.

@@ -217,12 +217,13 @@ async fn rows_that_debezium_did_not_find_again_are_gone() {
     assert_eq!(run(&["--reconcile"]).await, BTreeSet::from(expected), "old messages are still there");
 }
 
-/// An event of a running Debezium about the row 1 of a table, in the `number`th transaction.
+/// An event of a running Debezium about the row 1 of a table, in the `number`th transaction; 0 is the first snapshot.
 fn change(table: &str, op: char, number: u64, processed: i64) -> Record {
     let (marker, column) =
         (if op == 'r' { "last" } else { "false" }, if table == "folders" { "parent_id" } else { "person" });
-    let (position, committed) = (number * 100, 1_700_000_000_000 + number);
-    let sequence = format!(r#""[\"{position}\",\"{position}\"]""#);
+    let (position, committed) = (100 + number * 100, 1_700_000_000_000 + number);
+    let commit = if number == 0 { "null".to_owned() } else { format!(r#"\"{position}\""#) };
+    let sequence = format!(r#""[{commit},\"{position}\"]""#);
     let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":{sequence},"ts_ms":{committed}}}"#);
     let time = jiff::Timestamp::now().as_millisecond() + processed;
     let value = format!(r#"{{"op":"{op}","after":{{"id":1,"{column}":7}},"source":{source},"ts_ms":{time}}}"#);
@@ -230,8 +231,8 @@ fn change(table: &str, op: char, number: u64, processed: i64) -> Record {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_grant_that_debezium_repeats_after_a_blocking_snapshot_stays_revoked() {
-    // The revocation and the snapshot are followed, or are there at the first start. Topics are then read by their names.
+async fn a_grant_that_debezium_repeats_after_a_snapshot_stays_revoked() {
+    // A blocking snapshot follows the revocation. Or the first snapshot came before it, but its topic is read later.
     for (followed, revoked, read) in [(true, "passes", "folders"), (false, "folders", "passes")] {
         let bench = Bench::new(&["crm.public.folders", "crm.public.passes"]).await;
         let run = async || {
@@ -239,12 +240,17 @@ async fn a_grant_that_debezium_repeats_after_a_blocking_snapshot_stays_revoked()
             assert_eq!(ran.code, Some(0), "{ran:?}");
             bench.relationships().await
         };
+        if !followed {
+            bench.send(change(read, 'r', 0, -1)).await;
+        }
         bench.send(change(revoked, 'c', 1, 0)).await;
         if followed {
             assert_eq!(run().await.len(), 1);
         }
         bench.send(change(revoked, 'd', 2, 1)).await;
-        bench.send(change(read, 'r', 3, 2)).await;
+        if followed {
+            bench.send(change(read, 'r', 3, 2)).await;
+        }
         let expected = run().await;
         assert!(expected.len() == 1 && expected.iter().all(|given| given.starts_with(&read[..4])), "{expected:?}");
         bench.send(change(revoked, 'c', 1, 3)).await;
