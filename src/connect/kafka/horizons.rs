@@ -35,7 +35,8 @@ pub(super) fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-fn milliseconds(time: Option<i64>) -> u64 {
+/// A time of Debezium, or 0 without one.
+pub(super) fn milliseconds(time: Option<i64>) -> u64 {
     time.and_then(|time| u64::try_from(time).ok()).unwrap_or_default()
 }
 

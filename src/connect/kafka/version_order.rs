@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::horizons::{Horizons, is_zero};
+use super::horizons::{Horizons, is_zero, milliseconds};
 use super::message::{CommitOrder, Origin, SnapshotMarker};
 use crate::change::RowVersion;
 
@@ -161,7 +161,7 @@ impl VersionOrder {
     /// Whether a transaction comes after all that are known from its server, and is not repeated. Notes it.
     fn is_new(&mut self, gtid: Option<(u64, u64)>, time: Option<i64>) -> bool {
         let Some((server, number)) = gtid else {
-            let time = time.and_then(|time| u64::try_from(time).ok()).unwrap_or_default();
+            let time = milliseconds(time);
             let before = self.time;
             self.time = before.max(time);
             return before > 0 && time > before;
