@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use quorate_gate::audit::ACTOR;
+use quorate_audit::ACTOR;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
@@ -24,6 +24,12 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::call_error::{CallError, Effect, came_too_late};
+use super::failure::Failure;
+use super::idempotency_key::WriteKey;
+use super::output::note;
+use super::past::PastQuestion;
+use super::tls::{HTTP, HTTPS, TlsArgs};
 use crate::model::{SchemaVersionId, StoreRef, limits};
 use crate::wire::authzed::v1::experimental_service_client::ExperimentalServiceClient;
 use crate::wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -42,13 +48,6 @@ use crate::wire::quorate::v1::schema_shadow_service_client::SchemaShadowServiceC
 use crate::wire::quorate::v1::schema_version_service_client::SchemaVersionServiceClient;
 use crate::wire::quorate::v1::store_service_client::StoreServiceClient;
 use crate::wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
-
-use super::call_error::{CallError, Effect, came_too_late};
-use super::failure::Failure;
-use super::idempotency_key::WriteKey;
-use super::output::note;
-use super::past::PastQuestion;
-use super::tls::{HTTP, HTTPS, TlsArgs};
 
 /// For commands that set no time limit of their own.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 
+use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use super::failure::{Exit, Failure};
+use super::relationship_syntax::parse_type;
 use crate::cli::call_error::CallError;
 use crate::cli::connection::{Connection, parse_duration};
 use crate::cli::consistency::fully_consistent;
@@ -14,10 +17,6 @@ use crate::model::TypeName;
 use crate::wire::authzed::v1::ReflectSchemaRequest;
 use crate::wire::quorate::v1::floor::Least;
 use crate::wire::quorate::v1::{Floor, GetFloorsRequest, GetFloorsResponse, SetFloorsRequest};
-
-use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use super::failure::{Exit, Failure};
-use super::relationship_syntax::parse_type;
 
 const SET_EXAMPLES: &str = "\
 Examples:

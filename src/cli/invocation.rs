@@ -10,8 +10,6 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use tokio::runtime::Runtime;
 
-use crate::config::{variable, without_empty_variables};
-
 use super::args;
 use super::args::Cli;
 use super::failure::{Exit, Failure};
@@ -19,6 +17,7 @@ use super::help_text::{laid_out, without_widows};
 use super::interrupt::tell_at_the_end;
 use super::output::note;
 use super::typos::{in_order, misspelt_variables, pasted_option};
+use crate::config::{variable, without_empty_variables};
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -223,9 +222,8 @@ fn length_of_option(path: &[&Command], word: &OsStr, more: &[OsString]) -> Optio
 mod tests {
     use clap::CommandFactory as _;
 
-    use crate::cli::args::Cli;
-
     use super::*;
+    use crate::cli::args::Cli;
 
     fn words(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()

@@ -2,15 +2,14 @@
 
 use std::path::Path;
 
-use crate::model::limits;
-use crate::schema::spicedb;
-use crate::schema::spicedb::Imported;
-use crate::validation::{OpenfgaFileKind, model_text, openfga_kind, with_imports};
-
 use super::failure::Failure;
 use super::file_kind::FileKind;
 use super::text_file::Disk;
 use super::{input_file, text_file};
+use crate::model::limits;
+use crate::schema::spicedb;
+use crate::schema::spicedb::Imported;
+use crate::validation::{OpenfgaFileKind, model_text, openfga_kind, with_imports};
 
 /// A schema as one text, with the origin of its parts.
 #[derive(Debug)]

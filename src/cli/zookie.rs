@@ -3,15 +3,14 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use super::connection::ConnectionArgs;
+use super::failure::{Exit, Failure};
 use crate::cli::connection::DEFAULT_TIMEOUT;
 use crate::cli::consistency::bare_zookie;
 use crate::cli::output::Output;
 use crate::consistency::{Zookie, ZookieError};
 use crate::model::StoreId;
 use crate::wire::quorate::v1::{StatusRequest, StatusResponse};
-
-use super::connection::ConnectionArgs;
-use super::failure::{Exit, Failure};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ZookieArgs {

@@ -96,9 +96,8 @@ pub fn to_questions(language: Language, questions: Vec<PointQuestion>) -> Result
 mod tests {
     use quorate_core::model::{ObjectRef, Qualifiers, SubjectRef, TimestampMs};
 
-    use crate::{from_tuple, to_stored_tuple};
-
     use super::*;
+    use crate::{from_tuple, to_stored_tuple};
 
     fn tuple(id: &str, context: Option<&str>, expires_at: Option<u64>) -> Tuple {
         let caveat = context.map(|json| CaveatUse { name: "at_work".to_owned(), context_json: json.to_owned() });

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
+use quorate_audit::{ACTOR, AuditLog, Decisions, TruncatedList, is_request_id, question_text};
 use quorate_convert::Zookie;
 use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
 use quorate_core::engine::{CheckItem, Explanation};
 use quorate_core::model::Decision;
-use quorate_gate::audit::{ACTOR, AuditLog, Decisions, TruncatedList, is_request_id, question_text};
 use quorate_gate::authzen::REQUEST_ID;
 use quorate_gate::{Grant, OriginalRequest, Verdict};
 use serde_json::{Value, json};

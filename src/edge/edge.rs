@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use quorate_audit::AuditLog;
 use quorate_convert::Zookie;
 use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
 use quorate_core::engine::{Budget, CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error, ErrorCode, Floor, Language, StoreId, StoreRef, TypeName};
 use quorate_core::schema::Question;
-use quorate_gate::audit::AuditLog;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use quorate_gate::audit::AuditMetrics;
+use quorate_audit::AuditMetrics;
 use quorate_gate::{RuleWarning, RuleWarningKind};
 
 use crate::edge::NotReadyReason;

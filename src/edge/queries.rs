@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_audit::{resource_lookup, subject_lookup};
 use quorate_convert::{Zookie, ZookieError};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
@@ -13,7 +14,6 @@ use quorate_core::engine::{
 };
 use quorate_core::model::{Decision, Error, ErrorCode, Revision, TypeName};
 use quorate_core::store::StoreError;
-use quorate_gate::audit::{resource_lookup, subject_lookup};
 use quorate_wire::authzed::v1::Consistency;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use tokio::sync::{Semaphore, oneshot};

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use quorate_audit::PATH_ROOM;
 use quorate_convert::Zookie;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, Budget, CheckContext, CheckError, CheckItem, Explanation, Plan};
@@ -13,7 +14,6 @@ use quorate_core::model::{
 };
 use quorate_core::schema::Schema;
 use quorate_core::store::TupleRow;
-use quorate_gate::audit::PATH_ROOM;
 use quorate_wire::quorate::v1::{FollowedSchema, PointFloors, PointModes};
 
 use crate::clock;

@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, EnforcementMode, TypeName};
 
+use crate::claims::{Tokens, Trust};
 use crate::decide::{Answer, Cause, Decide, QuestionContext};
 use crate::id_encoding::question_of;
-use crate::jwt::{Tokens, Trust};
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
 

@@ -1,9 +1,9 @@
 //! Converts requests of other protocols to questions about access, and the answers back: AuthZEN, Envoy's `ext_authz`,
 //! and the forward-auth of nginx, Caddy and Traefik. Must not know where decisions come from: a node and an edge both
-//! serve this, each by its own [`Decide`]. Both also write the same [`audit`] log.
+//! serve this, each by its own [`Decide`].
 
-pub mod audit;
 pub mod authzen;
+mod claims;
 mod decide;
 mod envoy;
 pub mod forward_auth;
@@ -11,7 +11,6 @@ mod gate;
 #[cfg(test)]
 mod gateway_tests;
 mod id_encoding;
-mod jwt;
 mod reloadable_rules;
 mod rules;
 #[cfg(test)]
@@ -19,12 +18,15 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
 pub use envoy::ExtAuthz;
 pub use gate::GRANTED;
 pub use gate::{Explained, Gate, Grant, OriginalRequest, PATIENCE, Verdict, explain};
 pub use id_encoding::{from_id, to_id};
-pub use jwt::{ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerKeys, UnverifiedToken, verify_token};
-pub use jwt::{Keys, KeysError, Tokens, Trust};
+// The public items of `quorate-edge` name these, so its users reach them here.
+pub use quorate_audit as audit;
+pub use quorate_tokens::{ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerKeys, JwtSettings, Keys, KeysError};
+pub use quorate_tokens::{UnverifiedToken, verify_token};
 pub use reloadable_rules::ReloadableRules;
-pub use rules::{JwtSettings, MappingError, RuleResult, RuleWarning, RuleWarningKind, Rules, request_line};
+pub use rules::{MappingError, RuleResult, RuleWarning, RuleWarningKind, Rules, request_line};

@@ -11,7 +11,7 @@ use arc_swap::{ArcSwap, Guard};
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::text_encoding;
 
-use crate::jwt::{Tokens, Trust};
+use crate::claims::{Tokens, Trust};
 use crate::rules::{MappingError, Rules};
 
 /// Rules that can be read again.
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn files_that_change_are_taken_over_and_wrong_ones_are_not() {
-        const KEYS: &str = include_str!("jwt/samples/rsa.jwks.json");
+        const KEYS: &str = include_str!("../tokens/samples/rsa.jwks.json");
         let folder = tempfile::tempdir().expect("a folder");
         let (file, keys) = (folder.path().join("rules.toml"), folder.path().join("jwks.json"));
         let rules = |path: &str| format!("[jwt]\nkeys = \"jwks.json\"\n[[rule]]\npath = \"{path}\"\nopen = true\n");
@@ -137,7 +137,7 @@ mod tests {
         write(&keys, KEYS);
         assert!(book.reload().expect("valid again"));
         // New keys count as a change, like new rules.
-        write(&keys, include_str!("jwt/samples/rsa.pem"));
+        write(&keys, include_str!("../tokens/samples/rsa.pem"));
         assert!(book.reload().expect("the same key, without its name"));
     }
 }

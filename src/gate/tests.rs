@@ -6,14 +6,15 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use http::Request;
 use quorate_core::model::{EnforcementMode, Language};
+use quorate_tokens::testing::Signer;
 use tower::ServiceExt as _;
 
+use crate::claims::Trust;
 use crate::decide::{Cause, Freshness};
 use crate::forward_auth::{Origin, router};
 use crate::gate::{Gate, Grant, OriginalRequest, PATIENCE, Verdict, granted};
-use crate::jwt::Trust;
 use crate::rules::{MappingError, RuleWarningKind, Rules};
-use crate::testing::{FixedDecider, Signer, ZOOKIE, headers, text};
+use crate::testing::{FixedDecider, ZOOKIE, headers, text};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
@@ -195,13 +196,13 @@ fn the_first_example_of_the_page_is_a_safe_one() {
 async fn a_token_says_who_asks() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("rules.toml").display().to_string();
-    std::fs::write(folder.path().join("keys.pem"), include_bytes!("jwt/samples/rsa.pem")).expect("writable");
+    std::fs::write(folder.path().join("keys.pem"), include_bytes!("../tokens/samples/rsa.pem")).expect("writable");
     let rules = |jwt: &str| {
         let rule =
             "[[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\nsubject = \"user:{jwt:sub}\"";
         Rules::read(&file, &format!("{jwt}\n{rule}")).map(Arc::new).expect("valid")
     };
-    let token = format!("Bearer {}", include_str!("jwt/samples/rs256.jwt"));
+    let token = format!("Bearer {}", include_str!("../tokens/samples/rs256.jwt"));
     let judge = async |rules, trust, token: &str| {
         let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, trust, PATIENCE)
             .expect("it has keys");
@@ -448,7 +449,7 @@ expect = "open"
 
 #[tokio::test]
 async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
-    let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new());
+    let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::generate());
     std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");
     let text = "subject = \"user:{jwt:sub}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\n\
                 [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n";

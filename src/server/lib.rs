@@ -1,26 +1,17 @@
 //! A node of a Quorate cluster. Relationships (Zanzibar tuples) are replicated by Raft and kept in RocksDB on every
 //! node; checks are answered from a view at one known log index.
 //!
-//! Layers, from the top: `node → api → service → { consistency → raft, engine } → store → model`. Imports only descend;
-//! `tests/tidy.rs` checks this. The decision engine is a crate of its own, `quorate-core`; the code generated from the
-//! protocols is another.
+//! [`node`] starts the layers and stops them. Each layer is a crate of its own, which this library offers as a module.
 
-pub mod api;
-pub mod clock;
-pub mod config;
-pub mod consistency;
-pub mod graph;
-pub mod mutants;
 pub mod node;
-pub mod raft;
-pub mod request_attributes;
-pub mod security;
-pub mod service;
-pub mod store;
-pub mod telemetry;
-pub mod text_format;
-pub mod validation;
 
+pub use quorate_api as api;
+pub use quorate_audit as audit;
+pub use quorate_consistency as consistency;
 pub use quorate_core::{caveat, enforcement, engine, model, schema, text_encoding};
-pub use quorate_gate::audit;
+pub use quorate_raft as raft;
+pub use quorate_runtime::{clock, config, mutants, request_attributes, security, telemetry};
+pub use quorate_service as service;
+pub use quorate_storage::{graph, store};
+pub use quorate_validation::{self as validation, text_format};
 pub use quorate_wire as wire;

@@ -19,13 +19,13 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use revocation_watch::Passes;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::harness::{
     Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, eventually, filter, fully, run_at, run_command, say,
 };
-use revocation_watch::Passes;
 
 const SCHEMA: &str = "
 definition user {}

@@ -15,12 +15,12 @@ mod tokens;
 
 use std::time::Duration;
 
+use process::Edge;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request};
 
 use crate::harness::wire::authzed::{RelationshipUpdate, WriteRelationshipsRequest};
 use crate::harness::{Client, Cluster, Fault, SETTLE_LIMIT, at_least, delete, eventually, fully, touch, within};
-use process::Edge;
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
 const QUESTION: &str = "document:plan#view@user:tom";

@@ -56,6 +56,7 @@ mod quotas;
 mod read_after_write;
 mod recover;
 mod regions;
+mod rocksdb_compiler;
 mod schema_versions;
 mod serve_testing;
 mod shadow;

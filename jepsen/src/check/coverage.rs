@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Answer, FaultKind, FaultRecord, Mode, Operation, Outcome, Request, Workload};
-
 use super::{Property, Record, Verdict};
+use crate::history::{Answer, FaultKind, FaultRecord, Mode, Operation, Outcome, Request, Workload};
 
 /// Something that was seen too rarely.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

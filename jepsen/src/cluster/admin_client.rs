@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use tonic::{Code, Request, Status};
 
-use crate::history::{Answer, Floor, Floors, FloorsInForce, RolloutBy, VersionChange};
-use crate::oracle::Rules;
-
 use super::client::{Client, ClientError};
 use super::wire::authzed::api::v1 as api;
 use super::wire::quorate::v1 as own;
@@ -20,6 +17,8 @@ use super::wire::quorate::v1::{
     RetireSchemaRequest, SetFloorsRequest, StartRolloutRequest, StatusRequest, StepRolloutRequest, StopRolloutRequest,
     TransferLeaderRequest,
 };
+use crate::history::{Answer, Floor, Floors, FloorsInForce, RolloutBy, VersionChange};
+use crate::oracle::Rules;
 
 /// Time limit: a change of the members waits until the log is replicated.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -3,9 +3,8 @@
 use prost_types::value::Kind;
 use prost_types::{Struct, Timestamp, Value};
 
-use crate::history::{Qualifiers, Relationship, Subject, Tree, Update};
-
 use super::wire::authzed::api::v1 as api;
+use crate::history::{Qualifiers, Relationship, Subject, Tree, Update};
 
 pub(super) fn object(kind: &str, id: &str) -> api::ObjectReference {
     api::ObjectReference { object_type: kind.to_owned(), object_id: id.to_owned() }

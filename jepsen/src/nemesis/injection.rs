@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::history::FaultKind;
-use crate::workload::RunContext;
-
 use super::edges_and_connectors::ProcessFault;
 use super::schedule::Step;
 use super::{disks, edges_and_connectors, members, network, processes};
+use crate::history::FaultKind;
+use crate::workload::RunContext;
 
 /// The result of a fault.
 pub(super) struct Injection {

@@ -9,14 +9,13 @@ mod network;
 mod processes;
 mod schedule;
 
-pub use schedule::{Step, least, least_faults, possible, schedule, spaced};
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+pub use schedule::{Step, least, least_faults, possible, schedule, spaced};
 use serde_json::json;
 
 use crate::history::{FaultKind, FaultRecord};

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Qualifiers, Relationship, Subject};
-
 use super::{Rule, Rules, State};
+use crate::history::{Qualifiers, Relationship, Subject};
 
 /// Whether the answer to `question` is yes.
 #[must_use]

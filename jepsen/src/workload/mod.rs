@@ -24,6 +24,8 @@ mod suspension;
 mod watcher;
 mod write_order;
 
+use std::time::{Duration, Instant};
+
 pub use client::{ClientProcess, RunContext};
 pub use expiration::last_pass;
 pub use idle::idle;
@@ -32,11 +34,8 @@ pub use provider::provide;
 pub use recorder::Recorder;
 pub use source::{SourceFile, begin_source};
 pub use source_table::SourceTable;
-pub use watcher::{tell_whole_log, watch};
-
-use std::time::{Duration, Instant};
-
 use tokio::task::JoinSet;
+pub use watcher::{tell_whole_log, watch};
 
 use self::client::{AUDITOR, TENANT};
 use crate::history::{Mode, Outcome, Request, Store, Workload};

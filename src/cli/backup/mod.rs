@@ -9,9 +9,8 @@ pub(super) use open::{BackupChoice, OpenBackup};
 pub(super) use repository::{Access, Repository};
 use serde_json::json;
 
-use crate::cli::output::{Output, print_answer, table};
-
 use super::failure::{Exit, Failure};
+use crate::cli::output::{Output, print_answer, table};
 
 mod create;
 mod manifest;

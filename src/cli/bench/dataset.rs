@@ -608,9 +608,8 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
-    use crate::wire::authzed::v1::ObjectReference;
-
     use super::*;
+    use crate::wire::authzed::v1::ObjectReference;
 
     /// The relationship as people write it.
     fn text(edge: &Relationship) -> String {

@@ -12,14 +12,13 @@ use std::time::{Duration, Instant};
 use tokio::task::LocalSet;
 use tonic::transport::Endpoint;
 
-use crate::cli::failure::Failure;
-
 use super::BenchArgs;
 use super::arrival_schedule::ArrivalSchedule;
 use super::connection::{NodeConnection, OperationResult, RequestMetadata};
 use super::dataset::Question;
 use super::measurements::{MeasurementWindow, Measurements, OperationTimes, ProcessUsage};
 use super::operation_sequence::OperationSequence;
+use crate::cli::failure::Failure;
 
 /// For threads to start.
 const HEAD_START: Duration = Duration::from_millis(50);

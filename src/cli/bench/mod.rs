@@ -29,11 +29,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-
 pub(super) use run::run;
+use workload::{Workload, WorkloadArgs};
 
 use super::connection::{ConnectionArgs, parse_duration};
-use workload::{Workload, WorkloadArgs};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,11 +7,6 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tonic::transport::Endpoint;
 
-use crate::cli::connection::Connection;
-use crate::cli::failure::Failure;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::{Consistency, ZedToken};
-
 use super::connection::{NodeConnection, RequestMetadata};
 use super::dataset::{Dataset, Question, SCHEMA};
 use super::dataset_import::{ImportResult, LOAD_TIMEOUT};
@@ -20,6 +15,10 @@ use super::operation::Operation;
 use super::operation_sequence::{NewRelationships, OperationCycle, OperationSequence, ReadYourWrites, WriteMethod};
 use super::workload::{Workload, WorkloadArgs};
 use super::{BenchArgs, ReadConsistency, dataset_import, etcd, openfga, workload};
+use crate::cli::connection::Connection;
+use crate::cli::failure::Failure;
+use crate::wire::authzed::v1::consistency::Requirement;
+use crate::wire::authzed::v1::{Consistency, ZedToken};
 
 /// What is measured.
 pub(super) enum Target {

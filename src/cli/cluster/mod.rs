@@ -10,9 +10,9 @@ mod status;
 use std::time::Duration;
 
 use clap::Subcommand;
-use serde_json::json;
-
+use member::parse_node_id;
 pub(super) use overview::state_name;
+use serde_json::json;
 
 use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use super::failure::{Exit, Failure};
@@ -20,7 +20,6 @@ use super::output::print_answer;
 use crate::wire::quorate::v1::{
     InitRequest, SetHomeRegionRequest, SnapshotRequest, TransferLeaderRequest, UpgradeRequest,
 };
-use member::parse_node_id;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ClusterArgs {

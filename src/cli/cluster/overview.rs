@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::problems::{problem_json, problem_text, problems};
 use crate::api::{divergence, warnings_of};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, table};
 use crate::wire::quorate::v1::status_response::State;
 use crate::wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
-
-use super::problems::{problem_json, problem_text, problems};
 
 /// Enough of a hash for a person to compare two.
 const HASH_SHOWN: usize = 12;

@@ -9,12 +9,11 @@ use clap::Subcommand;
 use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi};
 use tonic::Code;
 
+use super::connection::ConnectionArgs;
+use super::failure::{Exit, Failure};
 use crate::cli::call_error::CallError;
 use crate::cli::connection::Connection;
 use crate::wire::quorate::v1 as wire;
-
-use super::connection::ConnectionArgs;
-use super::failure::{Exit, Failure};
 
 mod check;
 mod out;

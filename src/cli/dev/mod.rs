@@ -11,11 +11,10 @@ mod quickstart;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::mpsc;
-
 use layout::{Folder, OptionalServices};
 use process::{NodeExit, NodeProcess};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc;
 
 use super::failure::{Exit, Failure};
 use super::output::{counted, note, print_line};

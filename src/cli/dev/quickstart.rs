@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use super::layout::NodeLayout;
+use super::process::KillTarget;
 use crate::cli::connection::Connection;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
@@ -16,9 +18,6 @@ use crate::wire::authzed::v1::check_permission_response::Permissionship;
 use crate::wire::authzed::v1::consistency::Requirement;
 use crate::wire::authzed::v1::relationship_update::Operation;
 use crate::wire::authzed::v1::{CheckPermissionRequest, Consistency, ReadSchemaRequest, WriteSchemaRequest, ZedToken};
-
-use super::layout::NodeLayout;
-use super::process::KillTarget;
 
 /// The time limit for a call to a node on this machine, which may be busy.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -269,9 +268,8 @@ fn parsed(text: &str) -> TupleKey {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::dev::layout::{Layout, OptionalServices};
-
     use super::*;
+    use crate::cli::dev::layout::{Layout, OptionalServices};
 
     /// Every printed line can be pasted as a command, including its comment.
     #[test]

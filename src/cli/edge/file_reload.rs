@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_audit::{AuditLog, TokenHolder};
 use quorate_edge::{Certificate, PointLimits, Question};
 use quorate_gate::ReloadableRules;
-use quorate_gate::audit::{AuditLog, TokenHolder};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
 

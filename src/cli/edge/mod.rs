@@ -4,12 +4,11 @@ pub(super) use await_enforced::AwaitArgs;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::cli::output::Output;
-use crate::schema::{Question, stored_for};
-
 use super::connection::ConnectionArgs;
 use super::failure::{Exit, Failure};
 use super::store_schema;
+use crate::cli::output::Output;
+use crate::schema::{Question, stored_for};
 
 mod await_enforced;
 mod explain;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_audit::AuditLog;
 use quorate_edge::{Certificate, ClusterEndpoints, Edge, EdgeListener, EdgeServices, Question, Settings, TlsFiles};
-use quorate_gate::audit::AuditLog;
 use quorate_gate::authzen::PublicAddress;
 use quorate_gate::forward_auth::Origin;
 use quorate_gate::{ReloadableRules, Trust};

@@ -9,16 +9,15 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use list::ListArgs;
+use only::OnlyArgs;
 use serde_json::{Value, json};
 
+use super::failure::{Exit, Failure};
 use crate::cli::output::{note, print_line};
 use crate::cli::relationship_syntax::parse_type;
 use crate::model::{SourceName, StoreRef, TypeName};
 use crate::security::{IssuerEntry, KeyEntry, Scope};
-
-use super::failure::{Exit, Failure};
-use list::ListArgs;
-use only::OnlyArgs;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct KeyArgs {
@@ -249,9 +248,8 @@ pub(super) fn remove(args: &RemoveArgs, json: bool) -> Result<Exit, Failure> {
 mod tests {
     use clap::Parser as _;
 
-    use crate::cli::args::Cli;
-
     use super::*;
+    use crate::cli::args::Cli;
 
     #[derive(clap::Parser)]
     struct Line {

@@ -7,11 +7,6 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::cli::connection::{ConnectionArgs, parse_duration};
-use crate::cli::failure::{Exit, Failure};
-use crate::cli::interrupt::Interrupt;
-use crate::cli::output::{note, print_line};
-
 use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
 use super::initial_copy::CopyResult;
@@ -19,6 +14,10 @@ use super::replication::{ReplicationResult, SchemaChanges, SourceReplication, St
 use super::source::{Head, Source, SourceArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::{initial_copy, order};
+use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::interrupt::Interrupt;
+use crate::cli::output::{note, print_line};
 
 const EXAMPLES: &str = "\
 Examples:

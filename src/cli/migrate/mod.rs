@@ -19,7 +19,6 @@ mod verify;
 mod zed_backup;
 
 use clap::Subcommand;
-
 pub(super) use from_backup::{BACKUP, check_complete};
 pub(super) use zed_backup::BackupReader;
 

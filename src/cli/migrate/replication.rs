@@ -13,19 +13,18 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
 
-use crate::cli::call_error::CallError;
-use crate::cli::failure::Failure;
-use crate::cli::idempotency_key::WriteKey;
-use crate::cli::interrupt::Interrupt;
-use crate::cli::output::{note, progress};
-use crate::wire::authzed::v1::WatchResponse;
-
 use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
 use super::order::{covers, lag};
 use super::source::{Head, Source, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::updates::changes;
+use crate::cli::call_error::CallError;
+use crate::cli::failure::Failure;
+use crate::cli::idempotency_key::WriteKey;
+use crate::cli::interrupt::Interrupt;
+use crate::cli::output::{note, progress};
+use crate::wire::authzed::v1::WatchResponse;
 
 /// A watch that is silent for this long counts as caught up, even if the tokens do not show it: not all of them can be
 /// compared.

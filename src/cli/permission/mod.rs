@@ -5,12 +5,11 @@ use clap::Subcommand;
 pub(super) use explain::{to_json as trace_to_json, to_text as trace_to_text};
 use prost_types::Struct;
 
+use super::connection::ConnectionArgs;
+use super::failure::{Exit, Failure};
 use crate::api::from_json_text;
 use crate::cli::relationship_syntax::look_alike_in;
 use crate::model::SchemaVersionId;
-
-use super::connection::ConnectionArgs;
-use super::failure::{Exit, Failure};
 
 mod bulk;
 mod check;

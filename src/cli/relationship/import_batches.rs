@@ -166,9 +166,8 @@ mod tests {
     use std::cell::{Cell, RefCell};
     use std::collections::HashMap;
 
-    use crate::cli::batch_reader::{Batches, Duplicates};
-
     use super::*;
+    use crate::cli::batch_reader::{Batches, Duplicates};
 
     /// Sends the batches of `text`, each of which takes less time than the one before. Returns the final caveat of each
     /// relationship, the maximum number of open batches, the lines in the order of their answers, and any error.

@@ -17,7 +17,6 @@ mod undo;
 mod write;
 
 use clap::Subcommand;
-
 pub(super) use disambiguation::only;
 pub(super) use filter::FilterArgs;
 pub(super) use log::{logged_to_json, note_missing_records, read_log};

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::{versions, write_plan};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::note;
@@ -12,8 +13,6 @@ use crate::cli::schema_file;
 use crate::wire::authzed::v1::reflection_schema_diff::Diff;
 use crate::wire::authzed::v1::{ReflectionCaveatParameter, ReflectionRelation, ReflectionRelationSubjectTypeChange};
 use crate::wire::quorate::v1::PlannedChange;
-
-use super::{versions, write_plan};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,6 +2,8 @@
 
 use serde_json::json;
 
+use super::diff::ChangeLine;
+use super::rollout::told;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -12,9 +14,6 @@ use crate::wire::quorate::v1::{
     DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
     RetireSchemaRequest, SchemaVersion,
 };
-
-use super::diff::ChangeLine;
-use super::rollout::told;
 
 /// The state of the active version in JSON, which keeps its earlier word.
 const IN_FORCE: &str = "in force";

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use tonic::Response;
 
+use super::versions::done;
+use super::write_plan;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -15,9 +17,6 @@ use crate::cli::schema_file::{self, LoadedSchema};
 use crate::cli::write_record::ReasonArgs;
 use crate::wire::authzed::v1::{ReadSchemaRequest, WriteSchemaRequest};
 use crate::wire::quorate::v1::KeepSchemaRequest;
-
-use super::versions::done;
-use super::write_plan;
 
 /// The header of the answer with the id of the written model.
 const MODEL: &str = "openfga-authorization-model-id";

@@ -16,6 +16,7 @@ use std::time::Duration;
 use quorate_convert::from_tuple;
 use quorate_core::model::{RelationName, Tuple, TypeName};
 use quorate_wire::quorate::v1::{self as wire, row_change};
+use reader::{FilePosition, LineReader};
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +28,6 @@ use crate::retry::{AttemptProgress, Connector, persist};
 use crate::row_relationships::{USUAL_ROWS, calls};
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
 use crate::source_registration::{register_again, relations};
-use reader::{FilePosition, LineReader};
 
 /// The table name under which the rows of lines are stored.
 const TABLE: &str = "lines";

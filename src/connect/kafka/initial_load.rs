@@ -6,16 +6,15 @@ use std::collections::{BTreeMap, HashMap};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_api::ConnectorApi;
-use crate::error::ConnectorError;
-use crate::events::{ConnectorEvent, EventListener};
-use crate::row_relationships::{CALL_ROWS, USUAL_ROWS};
-
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
 use super::change_batches::{BatchBuilder, Message};
 use super::ingest::TopicIngester;
 use super::message::{DecodedMessage, Decoder, RowEvent, SnapshotMarker};
 use super::partition_merge::now;
+use crate::cluster_api::ConnectorApi;
+use crate::error::ConnectorError;
+use crate::events::{ConnectorEvent, EventListener};
+use crate::row_relationships::{CALL_ROWS, USUAL_ROWS};
 
 /// Deletions older than this are not stored. After a crash, Debezium repeats only minutes.
 const REPEATS_MS: i64 = 24 * 3600 * 1000;

@@ -7,13 +7,12 @@ use quorate_core::model::{
 use quorate_core::schema::Schema;
 use serde_json::{Map, Value as Json};
 
-use crate::mapping::TableName;
-use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of, moment};
-
 use super::condition::Condition;
 use super::parser::{Fault, Problem, Quoted};
 use super::template::{ColumnLookup, Filters, Part, Template, TupleTemplate};
 use super::{CaveatTemplate, ContextValue, Entry, Mapping, TableMapping};
+use crate::mapping::TableName;
+use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of, moment};
 
 /// The mapping of a table, with columns as numbers.
 #[derive(Debug)]

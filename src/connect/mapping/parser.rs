@@ -10,10 +10,9 @@ use serde_json::Value as Json;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use crate::mapping::TableName;
-
 use super::template::{Template, TupleTemplate};
 use super::{CaveatTemplate, ContextValue, Entry, Mapping, TableMapping, add_looked_up};
+use crate::mapping::TableName;
 
 /// The most tables in one file.
 const MAX_TABLES: usize = 1_000;

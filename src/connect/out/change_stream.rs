@@ -10,13 +10,12 @@ use quorate_core::model::Revision;
 use quorate_wire::authzed::v1::{Relationship, RelationshipUpdate, WatchKind, WatchRequest, WatchResponse, ZedToken};
 use tokio_util::sync::CancellationToken;
 
+use super::config::RelationshipSelection;
+use super::metrics::Metrics;
 use crate::cluster_api::{ChangeStreamError, MessageStream, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::OutputPosition;
-
-use super::config::RelationshipSelection;
-use super::metrics::Metrics;
 
 /// The most changes passed to a target before it must store them.
 const MOST_AHEAD: usize = 5_000;

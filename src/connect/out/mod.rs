@@ -23,18 +23,17 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use self::change_stream::{OutputRun, follow};
 pub use self::config::{OutputConfig, OutputContent, RelationshipSelection};
 pub use self::http::{Url, UrlError};
 pub use self::journal::RelationshipFormat;
-pub use self::metrics::Metrics;
-pub use self::webhook::Secret;
-pub use crate::cluster_api::{ChangeStreamError, MessageStream, StoreApi};
-
-use self::change_stream::{OutputRun, follow};
 use self::json_lines::JsonLinesFile;
+pub use self::metrics::Metrics;
 use self::permissions::Permissions;
 use self::postgres_rows::PostgresRows;
+pub use self::webhook::Secret;
 use self::webhook::{Webhook, WebhookOptions};
+pub use crate::cluster_api::{ChangeStreamError, MessageStream, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::{self, Address, OutputPosition};

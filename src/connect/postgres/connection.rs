@@ -9,12 +9,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::tls::{TlsMode, client_config};
-
 use super::address::{Address, Host};
 use super::scram;
 use super::scram::Scram;
 use super::statement::identifier;
+use crate::tls::{TlsMode, client_config};
 
 /// PostgreSQL's own limit of a message.
 const MAX_MESSAGE: usize = 1 << 30;

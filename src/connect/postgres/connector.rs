@@ -9,15 +9,6 @@ use std::sync::Arc;
 use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_api::ConnectorApi;
-use crate::error::ConnectorError;
-use crate::events::{ConnectorEvent, EventListener};
-use crate::ingest::SweepProgress;
-use crate::mapping::Mapping;
-use crate::retry::{AttemptProgress, Connector, persist};
-use crate::source_lease::{SourceClaim, SourceLease};
-use crate::source_registration::{reason_text, register_again, relations};
-
 use super::address::Address;
 use super::catalog::{ServerObjects, judge_server, publish};
 use super::change_batches::BatchBuilder;
@@ -33,6 +24,14 @@ use super::replication::Replication;
 use super::replication_slot;
 use super::replication_slot::{ServerIdentity, Slot, own_name};
 use super::tables::{MappingMismatch, Tables};
+use crate::cluster_api::ConnectorApi;
+use crate::error::ConnectorError;
+use crate::events::{ConnectorEvent, EventListener};
+use crate::ingest::SweepProgress;
+use crate::mapping::Mapping;
+use crate::retry::{AttemptProgress, Connector, persist};
+use crate::source_lease::{SourceClaim, SourceLease};
+use crate::source_registration::{reason_text, register_again, relations};
 
 impl PostgresConnector {
     /// Follows the database until `stop`. Returns an error if somebody must change something before it can begin.

@@ -1,8 +1,7 @@
 //! Statements with parameters, by the extended protocol: the value of a parameter never becomes part of the SQL.
 
-use crate::mapping::TableName;
-
 use super::connection::{Connection, PostgresError, Row};
+use crate::mapping::TableName;
 
 /// The values of one run, as text; `None` is NULL.
 pub(crate) type Values = Vec<Option<String>>;

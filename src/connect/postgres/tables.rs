@@ -7,15 +7,14 @@ use std::sync::Arc;
 use quorate_core::model::Tuple;
 use quorate_wire::quorate::v1 as wire;
 
-use crate::change::{Change, RowVersion, State};
-use crate::mapping::{BoundLookup, BoundTable, Mapping, Problem, TableMapping, TableName};
-use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, RowKey};
-use crate::row_relationships::stored;
-
 use super::catalog::{SourceTable, absent, describe, nested};
 use super::change_batches::{FollowedTable, FollowedTables};
 use super::connection::{Connection, PostgresError, Row};
 use super::statement::{identifier, table_identifier};
+use crate::change::{Change, RowVersion, State};
+use crate::mapping::{BoundLookup, BoundTable, Mapping, Problem, TableMapping, TableName};
+use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, RowKey};
+use crate::row_relationships::stored;
 
 /// All mapped tables.
 pub(super) struct Tables {

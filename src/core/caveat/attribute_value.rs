@@ -13,12 +13,11 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::model::{escape_id, is_unescaped, limits};
-
 use super::json_values::address;
 use super::parameter_type::ParameterType;
 use super::time::{Timestamp, duration_text, parse_duration};
 use super::value::Value;
+use crate::model::{escape_id, is_unescaped, limits};
 
 /// The spelling of the empty text, since an id cannot be empty.
 const EMPTY_TEXT: &str = "=";

@@ -5,8 +5,6 @@ use std::fmt;
 
 use smallvec::SmallVec;
 
-use crate::model::CaveatName;
-
 use super::argument::{ArgumentValue, EqualitySide};
 use super::ast::Operator;
 use super::context::CaveatContext;
@@ -19,6 +17,7 @@ use super::parser::parse;
 use super::type_checker::{CheckedExpr, check};
 use super::typed_ast::Node;
 use super::value::{Value, sum};
+use crate::model::CaveatName;
 
 /// The longest expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 100_000;

@@ -7,15 +7,14 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use crate::model::{ObjectRef, SubjectRef, TupleKey};
-use crate::schema::{Argument, AttributeHolder, Call, Member, Rewrite, Schema, spicedb};
-
 use super::property_tests::{
     OBJECTS, QueriedSchema, RawCase, RawContext, RawQualifiers, compare, compare_lookups, compare_scoped, failed,
     raw_case, raw_traits, schema, tuples, views,
 };
 use super::reference_evaluator::{FAILED, TupleVerdict};
 use super::testbed::{minus, tuple};
+use crate::model::{ObjectRef, SubjectRef, TupleKey};
+use crate::schema::{Argument, AttributeHolder, Call, Member, Rewrite, Schema, spicedb};
 
 /// Groups lack `open`, so some subjects cannot have it.
 const DECLARATIONS: &str = "

@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::model::{Decision, Error, ErrorCode, SuspendedSubjects, limits};
-use crate::schema::{Schema, spicedb};
-
 use super::testbed::{Fixture, in_graph, object, qualified, relation_name, stored, subject, tuple, type_name};
 use super::*;
+use crate::model::{Decision, Error, ErrorCode, SuspendedSubjects, limits};
+use crate::schema::{Schema, spicedb};
 
 const DATA: [&str; 20] = [
     "user:ann#clearance@int:3",

@@ -9,11 +9,10 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::model::{CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
-use crate::schema::{openfga, spicedb};
-
 use super::testbed::{context, stored};
 use super::{Budget, CheckContext, CheckError, Plan, check};
+use crate::model::{CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
+use crate::schema::{openfga, spicedb};
 
 const RELATIONS: [&str; 4] = ["one", "two", "six", "ten"];
 const FOLDERS: [&str; 3] = ["a", "b", "c"];

@@ -26,7 +26,6 @@ mod testbed;
 
 pub use budget::CancelToken;
 pub use budget::{Budget, DEFAULT_MAX_CAVEAT_STEPS, DEFAULT_MAX_DEPTH, DEFAULT_MAX_STEPS};
-
 pub use check::{CheckContext, CheckItem, CheckOutcome, check, check_bulk, check_call, explain};
 pub use error::CheckError;
 pub use expand::{ExpandError, ExpandedBody, ExpandedTree, expand};

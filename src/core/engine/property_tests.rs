@@ -12,6 +12,14 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use super::attribute_property_tests::reference_call;
+use super::lookup::World;
+use super::reference_evaluator::{FAILED, ObjectMember, ReferenceEvaluator, Truth, TupleVerdict};
+use super::testbed::{caveat, context, graph_view, in_graph, memory_view, object, relation_name, stored, type_name};
+use super::{
+    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
+    check, check_bulk, explain,
+};
 use crate::caveat::{CaveatContext, ValueType};
 use crate::engine::{
     BatchContext, CancelToken, LookupBudget, Plan, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
@@ -26,15 +34,6 @@ use crate::schema::{
     Rewrite, Schema, TypeRestriction, WildcardSubjects, stored_for,
 };
 use crate::store::{OverlayReader, TupleReader};
-
-use super::attribute_property_tests::reference_call;
-use super::lookup::World;
-use super::reference_evaluator::{FAILED, ObjectMember, ReferenceEvaluator, Truth, TupleVerdict};
-use super::testbed::{caveat, context, graph_view, in_graph, memory_view, object, relation_name, stored, type_name};
-use super::{
-    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
-    check, check_bulk, explain,
-};
 
 /// The relation that arrows follow comes first and never holds wildcards. Some names exist on one type only.
 const TYPES: [(&str, &[&str]); 3] = [

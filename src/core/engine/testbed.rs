@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
+use super::{Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Plan, check, check_bulk};
 use crate::caveat::{Caveat, CaveatContext, ParameterType};
 use crate::graph::{GraphRevision, GraphView, GraphWriter, RelationSet};
 use crate::model::{
@@ -14,8 +15,6 @@ use crate::schema::{
     AllowedSubject, ArrowKind, Definition, Member, Permission, Relation, Rewrite, Schema, TypeRestriction,
 };
 use crate::store::{MemoryStore, MemoryView, StateBatch, StateStore, StoreError, SubjectRow, TupleReader, TupleRow};
-
-use super::{Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Plan, check, check_bulk};
 
 pub(super) fn type_name(text: &str) -> TypeName {
     TypeName::new(text).unwrap()

@@ -11,11 +11,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::model::Revision;
-use crate::store::ScanOrder;
-
 use super::id_interner::Ids;
 use super::relationship_kinds::RelationshipKinds;
+use crate::model::Revision;
+use crate::store::ScanOrder;
 
 /// All relationships in one order. A clone shares all nodes.
 #[derive(Debug, Clone)]

@@ -10,9 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
 
-use crate::model::ObjectId;
-
 use super::btree::{GraphFull, Id};
+use crate::model::ObjectId;
 
 /// Ids in a piece.
 const IDS_PER_CHUNK: usize = 256;

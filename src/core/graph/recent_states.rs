@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 
-use crate::model::Revision;
-use crate::store::StoreError;
-
 use super::state::State;
 use super::view::GraphView;
+use crate::model::Revision;
+use crate::store::StoreError;
 
 /// The most states that are kept, the latest included.
 const MAX_STATES: usize = 32;

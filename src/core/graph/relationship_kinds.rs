@@ -6,10 +6,9 @@ use std::hash::BuildHasher;
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
 
+use super::btree::{GraphFull, KindId};
 use crate::model::{RelationName, TupleKey, TypeName};
 use crate::store::Probe;
-
-use super::btree::{GraphFull, KindId};
 
 /// `type#relation@type#relation`.
 #[derive(Debug, Clone)]

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use crate::model::{ObjectId, Qualifiers, RelationName, Revision, Tuple, TupleKey, TypeName};
-use crate::store::{Probe, ProbeHint, ScanOrder};
-
 use super::btree::{Entry, EntryKey, EntryOrder, GraphFull, Id, KindId, Tree};
 use super::id_interner::Ids;
 use super::relationship_kinds::{RelationshipKinds, names_of};
+use crate::model::{ObjectId, Qualifiers, RelationName, Revision, Tuple, TupleKey, TypeName};
+use crate::store::{Probe, ProbeHint, ScanOrder};
 
 /// Approximate bytes of a qualified relationship, without its entries and the text of its caveat.
 const QUALIFIED_BYTES: usize = 256;

@@ -4,14 +4,13 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use super::btree::Entry;
+use super::state::State;
 use crate::model::{
     ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, SubjectRelationFilter, Tuple, TupleFilter, TupleKey,
     TypeName,
 };
 use crate::store::{Probe, ProbeHint, ScanOrder, StoreError, SubjectRow, TupleReader, TupleRow};
-
-use super::btree::Entry;
-use super::state::State;
 
 /// All that a graph holds at one revision.
 pub struct GraphView {

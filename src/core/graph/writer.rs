@@ -3,11 +3,10 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::model::{Revision, Tuple, TupleKey};
-
 use super::btree::{Entry, GraphFull};
 use super::recent_states::{Graph, GraphRevision, GraphSize};
 use super::state::{RelationSet, State};
+use crate::model::{Revision, Tuple, TupleKey};
 
 /// The only writer of a graph.
 pub struct GraphWriter {

@@ -8,10 +8,9 @@ use std::fmt;
 
 use serde_json::Value as Json;
 
+use super::{AllowedSubject, Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
 use crate::caveat::{ArgumentValue, ParameterType, ValueType};
 use crate::model::{CaveatName, RelationName, TypeName};
-
-use super::{AllowedSubject, Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
 
 /// The type of an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,11 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use super::{AllowedSubject, Definition, Member, Relation, Schema, TypeRestriction};
 use crate::model::{
     CaveatName, ObjectId, RelationName, SubjectFilter, SubjectRelationFilter, TraitFilter, TupleFilter, TypeName,
 };
-
-use super::{AllowedSubject, Definition, Member, Relation, Schema, TypeRestriction};
 
 /// A filter that must match no stored tuple.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,11 +219,10 @@ mod tests {
 
     use proptest::prelude::*;
 
+    use super::*;
     use crate::caveat::{Caveat, ParameterType};
     use crate::model::{CaveatUse, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey};
     use crate::schema::{Permission, Rewrite, spicedb};
-
-    use super::*;
 
     const OLD: &str = "
         use expiration

@@ -3,10 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Error, ErrorCode, RelationName, TypeName};
-
 use super::attributes::AttributeIndex;
 use super::{AllowedSubject, AttributeHolder, Definition, Member, Relation, Rewrite, Schema};
+use crate::model::{Error, ErrorCode, RelationName, TypeName};
 
 /// A relation or permission of a definition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::caveat::Caveat;
-use crate::model::{Error, ErrorCode, RelationName, limits};
-
 use super::reflect::{
     CaveatShape, DefinitionShape, MemberShape, ParameterShape, PermissionShape, RelationShape, caveat_shape,
     definition_shape, member_shape, parameter_shape, written_shape,
 };
 use super::{Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
+use crate::caveat::Caveat;
+use crate::model::{Error, ErrorCode, RelationName, limits};
 
 /// One change. A removed part is shown in its old state, everything else in its new state.
 #[derive(Debug, Clone, PartialEq, Eq)]

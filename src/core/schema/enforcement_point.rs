@@ -7,10 +7,9 @@ use std::num::NonZeroU32;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::model::{Error, ErrorCode, RelationName, TypeName, limits};
-
 use super::dependencies::{TypeMember, known_definition, known_member, met_from};
 use super::{Member, Schema};
+use crate::model::{Error, ErrorCode, RelationName, TypeName, limits};
 
 /// The permissions that can be asked for on the objects of a type. As text: `type#permission`, or `type` for all
 /// relations and permissions. The text does not say which store is meant, so it can have the names of any language.
@@ -121,9 +120,8 @@ impl PointLimits {
 
 #[cfg(test)]
 mod tests {
-    use crate::schema::{openfga, spicedb};
-
     use super::*;
+    use crate::schema::{openfga, spicedb};
 
     const SCHEMA: &str = "
         caveat at_work(here bool) { here }

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use super::{AttributeType, Call};
 use crate::caveat::Caveat;
 use crate::model::{CaveatName, Language, ObjectId, Qualifiers, RelationName, SubjectRef, TypeName};
-
-use super::{AttributeType, Call};
 
 /// A whole schema.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -20,8 +20,6 @@ mod tuple_validation;
 mod validate;
 mod warnings;
 
-use crate::model::Language;
-
 pub use attributes::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
 pub use compatibility::matters;
 pub use dependencies::{MemberRef, computable, dependencies, subject_types};
@@ -37,6 +35,8 @@ pub use reflect::{
     CaveatShape, DefinitionShape, ParameterShape, PermissionShape, Reflection, ReflectionFilter, RelationShape, reflect,
 };
 pub use warnings::SchemaWarning;
+
+use crate::model::Language;
 
 /// Reads the schema in `text`, which is in this language.
 pub fn read(language: Language, text: &str) -> Result<Schema, SchemaError> {

@@ -2,10 +2,9 @@
 //!
 //! Definitions and caveats are in the order of their names, members in the order of the text, as in SpiceDB.
 
+use super::{AttributeType, Definition, Member, Relation, Schema, TypeRestriction};
 use crate::caveat::{Caveat, ParameterType};
 use crate::model::{Error, ErrorCode};
-
-use super::{AttributeType, Definition, Member, Relation, Schema, TypeRestriction};
 
 /// A definition.
 #[derive(Debug, Clone, PartialEq, Eq)]

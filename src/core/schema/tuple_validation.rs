@@ -2,13 +2,12 @@
 //!
 //! Pure look-ups. Names and ids are valid by construction, so only the ids that stand for values are checked here.
 
+use super::{AllowedSubject, AttributeType, Definition, InvalidTuples, Member, Relation, Schema, TypeRestriction};
 use crate::caveat::CaveatContext;
 use crate::model::{
     CaveatName, CaveatUse, Error, ErrorCode, Qualifiers, RelationName, SubjectFilter, SubjectRef,
     SubjectRelationFilter, Tuple, TupleFilter, TupleKey, TypeName,
 };
-
-use super::{AllowedSubject, AttributeType, Definition, InvalidTuples, Member, Relation, Schema, TypeRestriction};
 
 impl Schema {
     /// Whether `tuple` may be written under this schema. The relation must allow its subject with exactly its caveat

@@ -13,10 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Language, RelationName, TypeName, limits};
-
 use super::attributes::AttributeIndex;
 use super::{AllowedSubject, Definition, Member, Relation, Rewrite, Schema};
+use crate::model::{Language, RelationName, TypeName, limits};
 
 /// The most memory that the patterns of one schema may take, compiled. A handful of bytes of text can stand for
 /// millions.

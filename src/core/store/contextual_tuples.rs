@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::model::{ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, Tuple, TupleFilter, TupleKey, TypeName};
-
 use super::{ReadView, ScanOrder, StorageTier, StoreError, SubjectRow, TupleReader, TupleRow, ViewMetadata};
+use crate::model::{ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, Tuple, TupleFilter, TupleKey, TypeName};
 
 /// The additional relationships. Searched at each step, so there must be few.
 type ContextualTuples = Arc<BTreeMap<TupleKey, Qualifiers>>;

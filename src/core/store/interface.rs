@@ -14,14 +14,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::StoreError;
+use super::stored_schema::{ModelBatch, Models, StoredSchema};
 use crate::model::{
     Author, Counter, IdempotencyKey, ObjectId, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId,
     StoreName, StoreRecord, StoreRef, StoreUlid, SubjectRef, SubjectRelationFilter, TimestampMs, Tuple, TupleFilter,
     TupleKey, TupleUpdate, TypeName, WriteRecord,
 };
-
-use super::StoreError;
-use super::stored_schema::{ModelBatch, Models, StoredSchema};
 
 /// One subject of a `resource#relation`, borrowed from the storage engine for the time of the visit.
 #[derive(Debug, Clone, Copy)]

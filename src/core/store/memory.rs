@@ -7,11 +7,6 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Arc, RwLock};
 
-use crate::model::{
-    Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
-    StoreRef, StoreUlid, TimestampMs, Tuple, TupleKey, WriteRecord,
-};
-
 use super::memory_state::{MemoryState, SchemaText, live_at, read, write};
 use super::memory_view::{MemoryView, stored};
 use super::revision_bounds::WriteOrder;
@@ -20,6 +15,10 @@ use super::{
     ChangeRecord, CommitObserver, ExpiredChanges, ExpiredPage, ExpiringTuple, Footprint, KeyValueVisitor, KeyValues,
     MetaKey, ModelBatch, Models, ReadView, RequestRecord, StateBatch, StateStore, StoreCatalog, StoreChange,
     StoreError, StoredModel,
+};
+use crate::model::{
+    Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
+    StoreRef, StoreUlid, TimestampMs, Tuple, TupleKey, WriteRecord,
 };
 
 /// A store that exists as long as the process. Expired revisions are refused, but their data is kept.

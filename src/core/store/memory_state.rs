@@ -5,13 +5,12 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use serde::{Deserialize, Serialize};
 
+use super::revision_bounds::ReadableRevisions;
+use super::{ChangeRecord, MetaKey, RequestRecord, ScanOrder};
 use crate::model::{
     Counter, IdempotencyKey, ModelUlid, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId,
     StoreRecord, SubjectFilter, SubjectRef, TimestampMs, TupleFilter, TupleKey, WriteRecord,
 };
-
-use super::revision_bounds::ReadableRevisions;
-use super::{ChangeRecord, MetaKey, RequestRecord, ScanOrder};
 
 /// The versions of a tuple. `None` marks a deletion.
 pub(super) type Versions = BTreeMap<Revision, Option<Qualifiers>>;

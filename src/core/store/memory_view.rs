@@ -3,15 +3,14 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, RwLock};
 
-use crate::model::{
-    Counter, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId,
-    SubjectRef, TimestampMs, Tuple, TupleFilter, TupleKey, WriteRecord,
-};
-
 use super::memory_state::{MemoryState, SchemaText, Tenant, live_at, read};
 use super::{
     Models, ReadView, RequestRecord, ScanOrder, StorageTier, StoreError, StoredSchema, SubjectRow, TupleReader,
     TupleRow, TupleVersion, ViewMetadata,
+};
+use crate::model::{
+    Counter, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId,
+    SubjectRef, TimestampMs, Tuple, TupleFilter, TupleKey, WriteRecord,
 };
 
 /// A view of [`MemoryStore`](super::MemoryStore), which is its own reader. The lock is never held while a visitor runs,

@@ -1,8 +1,7 @@
 //! Rules on revisions that hold for every store: what may be read, and where a batch may write. Pure.
 
-use crate::model::Revision;
-
 use super::StoreError;
+use crate::model::Revision;
 
 /// The revisions that a store can show. The oldest is never above the applied.
 #[derive(Debug, Clone, Copy)]

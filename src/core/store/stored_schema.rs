@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::model::{Language, ModelUlid, Revision, SchemaVersionId, StoreId};
-
 use super::StoreError;
+use crate::model::{Language, ModelUlid, Revision, SchemaVersionId, StoreId};
 
 /// A schema as stored, which never changes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,9 +7,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::model::{Revision, StoreId};
-
 use super::{CommitObserver, CommittedChange, StoreChange};
+use crate::model::{Revision, StoreId};
 
 /// Taken by the open batch, or by the installation of a new state.
 #[derive(Default)]

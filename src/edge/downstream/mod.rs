@@ -16,16 +16,16 @@ mod tests;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use backlog::Backlog;
+pub(crate) use backlog::BacklogMessage;
 use quorate_core::enforcement::EnforcementPoint;
+use registry::Registry;
+pub(crate) use service::DownstreamService;
+pub use service::Keyring;
 use tokio::sync::{Notify, watch};
 
 use crate::clock;
 use crate::state::State;
-use backlog::Backlog;
-pub(crate) use backlog::BacklogMessage;
-use registry::Registry;
-pub(crate) use service::DownstreamService;
-pub use service::Keyring;
 
 /// The state of an edge that concerns its followers.
 #[derive(Default)]

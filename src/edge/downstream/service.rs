@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use http::HeaderMap;
+use quorate_audit::TokenHolder;
 use quorate_convert::{to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode, KeyBinding};
 use quorate_core::schema::PointLimits;
-use quorate_gate::audit::TokenHolder;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
@@ -26,10 +26,9 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 use crate::clock;
 use crate::edge::Shared;
-
-use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 
 /// The most messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;

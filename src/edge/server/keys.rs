@@ -10,10 +10,10 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use quorate_audit::TokenHolder;
 use quorate_convert::to_status;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, TypeName};
-use quorate_gate::ExpiringBody;
-use quorate_gate::audit::TokenHolder;
+use quorate_tokens::ExpiringBody;
 
 use crate::call_record::note_refusal;
 use crate::downstream::Keyring;

@@ -2,8 +2,8 @@
 //! would change an answer.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use quorate_audit::ACTOR;
 use quorate_core::model::{Error, ErrorCode, Language};
-use quorate_gate::audit::ACTOR;
 
 use super::keys::KEY;
 use crate::edge::Shared;

@@ -11,14 +11,13 @@ mod search;
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use http::{HeaderValue, Response};
-
-use crate::decide::{Decide, DecisionError, Freshness, QuestionContext};
+pub use request::Actions;
 use request::Fields;
 use router::Refusal;
 use router::Reply;
-
-pub use request::Actions;
 pub use router::{CONFIGURATION, PublicAddress, description, router};
+
+use crate::decide::{Decide, DecisionError, Freshness, QuestionContext};
 
 /// The header for the zookie: of the least state for a request, or of the state of an answer.
 pub const ZOOKIE: HeaderName = HeaderName::from_static("quorate-zookie");

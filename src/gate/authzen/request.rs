@@ -8,10 +8,9 @@ use quorate_core::engine::CheckItem;
 use quorate_core::model::{Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
 use serde_json::{Map, Value};
 
+use super::router::Refusal;
 use crate::decide::{Cause, DecisionError};
 use crate::id_encoding::to_id_of;
-
-use super::router::Refusal;
 
 /// The fields of an object.
 #[derive(Debug, Clone)]

@@ -15,10 +15,9 @@ use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use quorate_core::model::{StoreRef, limits};
 use serde_json::json;
 
+use super::{Endpoint, REQUEST_ID, answer};
 use crate::decide::{Cause, Decide, DecisionError};
 use crate::reloadable_rules::ReloadableRules;
-
-use super::{Endpoint, REQUEST_ID, answer};
 
 /// Serves the description of the endpoints, which needs no key: of those at `address`, and of those behind
 /// `/stores/{store}` there. Without an address, the answer is an error with this text, which says what to set.

@@ -12,11 +12,10 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use crate::decide::Decide;
-use crate::gate::{DeniedResponse, Gate, Grant, OriginalRequest, grant, granted};
-
 use super::messages as wire;
 use super::messages::{CheckRequest, CheckResponse, HttpRequest};
+use crate::decide::Decide;
+use crate::gate::{DeniedResponse, Gate, Grant, OriginalRequest, grant, granted};
 
 /// The most bytes of a request with its headers. With `with_request_body`, Envoy would send the body too.
 const REQUEST_BYTES: usize = 1 << 20;

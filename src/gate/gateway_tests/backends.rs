@@ -9,6 +9,7 @@ use axum::body::{Body, to_bytes};
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
+use quorate_tokens::testing::Signer;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -16,12 +17,12 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::gateway::{Kind, documented};
+use crate::claims::Trust;
 use crate::envoy::ExtAuthz;
 use crate::forward_auth::{self, Origin};
 use crate::gate::Gate;
-use crate::jwt::Trust;
 use crate::reloadable_rules::ReloadableRules;
-use crate::testing::{FixedDecider, Signer};
+use crate::testing::FixedDecider;
 
 const ALLOWED: [&str; 4] = [
     "order:7#view@user:ann",
@@ -86,7 +87,7 @@ impl Backends {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let application = listener.local_addr().expect("it has one");
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(serve)).await });
-        let (folder, signer) = (TempDir::new().expect("a folder"), Signer::new());
+        let (folder, signer) = (TempDir::new().expect("a folder"), Signer::generate());
         let file = folder.path().join("rules.toml");
         std::fs::write(&file, documented("rules.toml")).expect("writable");
         std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");

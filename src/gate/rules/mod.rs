@@ -25,8 +25,5 @@ mod toml_table;
 pub use rule::RuleResult;
 pub use rule_set::request_line;
 pub use rule_set::{RuleWarning, RuleWarningKind, Rules};
-pub use toml_table::JwtSettings;
-pub use toml_table::MappingError;
-
 pub(crate) use template::{Claims, single};
-pub(crate) use toml_table::token_type;
+pub use toml_table::MappingError;

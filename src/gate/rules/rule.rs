@@ -9,11 +9,10 @@ use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::{Definition, Schema};
 use serde_json::{Map, Value};
 
-use crate::decide::Freshness;
-
 use super::path_pattern::{HostPattern, PathValues, Pattern};
 use super::template::{Reference, RequestValues, Template, fixed_name};
 use super::toml_table::{Placed, SpannedError, Table, TextOrNamed};
+use crate::decide::Freshness;
 
 /// The defaults for rules.
 #[derive(Debug, Clone)]

@@ -7,14 +7,14 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::Schema;
+use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
-
-use crate::authzen::Actions;
 
 use super::request_path::parts;
 use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, freshness, relation};
 use super::template::{Claims, RequestValues};
-use super::toml_table::{JwtSettings, MappingError, Placed, SpannedError, Table, header_name, place};
+use super::toml_table::{MappingError, Placed, SpannedError, Table, header_name, place, read_jwt_settings};
+use crate::authzen::Actions;
 
 /// The rules of a mapping file.
 #[derive(Debug, Clone)]
@@ -115,7 +115,7 @@ impl Rules {
         let actions = actions.collect::<Result<Vec<_>, SpannedError>>()?;
         let tokens = table.table("jwt")?;
         let (is_strict, tokens_at) = (defaults.trusted.is_some(), tokens.as_ref().map(|table| table.at));
-        let jwt = JwtSettings::read(tokens, is_strict)?;
+        let jwt = read_jwt_settings(tokens, is_strict)?;
         let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
         let examples = table.tables("test")?.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;

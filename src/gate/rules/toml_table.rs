@@ -6,11 +6,10 @@ use std::path::PathBuf;
 
 use http::HeaderName;
 use http::header::AUTHORIZATION;
+use quorate_tokens::{ALGORITHMS, JwtSettings, token_type};
 use serde_json::{Map, Number, Value};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-
-use crate::jwt::ALGORITHMS;
 
 /// A table whose keys are removed as they are read.
 #[derive(Debug)]
@@ -175,82 +174,32 @@ fn mistyped(at: usize, name: &str, wanted: &str, found: &DeValue<'_>) -> Spanned
     SpannedError::new(at, format!("`{name}` must be {wanted}, and this is {found}"))
 }
 
-/// `[jwt]`: where to find tokens, and who must have signed them for whom.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JwtSettings {
-    /// A file with public keys, as JWKS or PEM; relative to the mapping file.
-    pub keys: Option<PathBuf>,
-    /// Whether the keys are fetched from the issuer instead.
-    pub discovery: bool,
-    /// The required value of `iss`.
-    pub issuer: Option<String>,
-    /// A required value in `aud`.
-    pub audience: Option<String>,
-    /// The header with the token, which may follow `Bearer `.
-    pub header: HeaderName,
-    /// The cookie with the token, for requests without that header.
-    pub cookie: Option<String>,
-    /// The algorithm of keys that do not name theirs; `None` for each one that fits the kind of the key.
-    pub algorithm: Option<String>,
-    /// The accepted values of `typ`, in lower case; empty for any. A token without `typ` counts as `jwt`.
-    pub types: Vec<String>,
-}
-
-impl Default for JwtSettings {
-    fn default() -> Self {
-        Self {
-            keys: None,
-            discovery: false,
-            issuer: None,
-            audience: None,
-            header: AUTHORIZATION,
-            cookie: None,
-            algorithm: None,
-            types: Vec::new(),
-        }
+/// With `is_strict`, tokens that say that they are for another purpose are refused even if the file names no type.
+pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Result<JwtSettings, SpannedError> {
+    const DISCOVERY: &str = "`discovery` needs `issuer` and `audience`, and takes the place of `keys`";
+    let usual = || if is_strict { JwtSettings::usual_types() } else { Vec::new() };
+    let Some(mut table) = table else { return Ok(JwtSettings { types: usual(), ..JwtSettings::default() }) };
+    let header = table.text("header")?.map(|header| header_name(&header)).transpose()?;
+    let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
+    let algorithm = table.text("algorithm")?.map(known_algorithm).transpose()?;
+    let discovery = table.flag("discovery")?.filter(|flag| flag.value);
+    let mut text = |name| Ok::<_, SpannedError>(table.text(name)?.map(|text| text.value));
+    let settings = JwtSettings {
+        keys: text("keys")?.map(PathBuf::from),
+        discovery: discovery.is_some(),
+        issuer: text("issuer")?,
+        audience: text("audience")?,
+        header: header.unwrap_or(AUTHORIZATION),
+        cookie,
+        algorithm,
+        types: text("type")?.map_or_else(usual, |one| vec![token_type(&one)]),
+    };
+    table.end("keys, discovery, issuer, audience, header, cookie, algorithm and type")?;
+    let fits = settings.keys.is_none() && settings.issuer.is_some() && settings.audience.is_some();
+    if let Some(flag) = discovery.filter(|_| !fits) {
+        return Err(SpannedError::new(flag.at, DISCOVERY));
     }
-}
-
-impl JwtSettings {
-    /// The values of `typ` that tokens for access have.
-    #[must_use]
-    pub fn usual_types() -> Vec<String> {
-        ["jwt", "at+jwt"].map(str::to_owned).to_vec()
-    }
-
-    /// With `is_strict`, tokens that say that they are for another purpose are refused even if the file names no type.
-    pub(super) fn read(table: Option<Table<'_>>, is_strict: bool) -> Result<Self, SpannedError> {
-        const DISCOVERY: &str = "`discovery` needs `issuer` and `audience`, and takes the place of `keys`";
-        let usual = || if is_strict { Self::usual_types() } else { Vec::new() };
-        let Some(mut table) = table else { return Ok(Self { types: usual(), ..Self::default() }) };
-        let header = table.text("header")?.map(|header| header_name(&header)).transpose()?;
-        let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
-        let algorithm = table.text("algorithm")?.map(known_algorithm).transpose()?;
-        let discovery = table.flag("discovery")?.filter(|flag| flag.value);
-        let mut text = |name| Ok::<_, SpannedError>(table.text(name)?.map(|text| text.value));
-        let settings = Self {
-            keys: text("keys")?.map(PathBuf::from),
-            discovery: discovery.is_some(),
-            issuer: text("issuer")?,
-            audience: text("audience")?,
-            header: header.unwrap_or(AUTHORIZATION),
-            cookie,
-            algorithm,
-            types: text("type")?.map_or_else(usual, |one| vec![token_type(&one)]),
-        };
-        table.end("keys, discovery, issuer, audience, header, cookie, algorithm and type")?;
-        let fits = settings.keys.is_none() && settings.issuer.is_some() && settings.audience.is_some();
-        if let Some(flag) = discovery.filter(|_| !fits) {
-            return Err(SpannedError::new(flag.at, DISCOVERY));
-        }
-        Ok(settings)
-    }
-}
-
-/// `typ` without the beginning that it may lack, in lower case (RFC 7515, section 4.1.9).
-pub(crate) fn token_type(text: &str) -> String {
-    let text = text.to_ascii_lowercase();
-    text.strip_prefix("application/").map_or_else(|| text.clone(), str::to_owned)
+    Ok(settings)
 }
 
 fn known_algorithm(text: Placed<String>) -> Result<String, SpannedError> {

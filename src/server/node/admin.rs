@@ -8,6 +8,13 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use quorate_core::model::{Error, ErrorCode, PlaceName, Revision};
+use quorate_raft::{FeatureLevel, NodeIdentity, Replica, ReplicaStatus, Role, SourceSummary, SupportedLevels};
+use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, Warning, WarningKind};
+use quorate_service::{
+    BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, MemberChange,
+    MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -15,13 +22,6 @@ use tokio_util::sync::CancellationToken;
 use super::backup::Backups;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
-use crate::model::{Error, ErrorCode, PlaceName, Revision};
-use crate::raft::{self, FeatureLevel, NodeIdentity, Replica, ReplicaStatus, Role, SourceSummary, SupportedLevels};
-use crate::service::{
-    BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, MemberChange,
-    MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
-};
-use crate::telemetry::{CertificateLabels, DiskSpace, METRICS, Warning, WarningKind};
 
 /// Time limit for the first node of a new cluster to elect itself.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -190,8 +190,9 @@ async fn join(
         MembershipState::Waiting => match transition.resume().await.map_err(internal)? {
             Some(member) => member,
             None => {
-                let (address, announcement) = (node.address().clone(), node.announcement());
-                let membership = raft::request_admission(node.connections(), peers, address, announcement).await?;
+                let address = node.address().clone();
+                let announcement = node.announcement();
+                let membership = quorate_raft::request_admission(node.connections(), peers, address, announcement).await?;
                 transition.become_member(membership, Origin::Join).await.map_err(internal)?
             }
         },
@@ -212,8 +213,9 @@ async fn join(
     let (address, voter) = (node.address().clone(), join_as == JoinAs::Voter);
     let promotion = async {
         loop {
-            let (had, until) = (arrived(replica), Instant::now() + JOIN_IDLE_TIMEOUT);
-            match raft::request_promotion(replica, peers, address.clone(), voter, until).await {
+            let had = arrived(replica);
+            let until = Instant::now() + JOIN_IDLE_TIMEOUT;
+            match quorate_raft::request_promotion(replica, peers, address.clone(), voter, until).await {
                 Ok(()) => break,
                 Err(_) if arrived(replica) != had => {}
                 Err(why) => return Err(why),

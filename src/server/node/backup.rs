@@ -9,16 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use quorate_core::model::{Error, ErrorCode};
+use quorate_raft::{BackupFiles, Replica};
+use quorate_service::{BackupFile, BackupManifest, BackupStream};
+use quorate_storage::store::FileEntry;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-
-use crate::model::{Error, ErrorCode};
-use crate::raft::{BackupFiles, Replica};
-use crate::service::{BackupFile, BackupManifest, BackupStream};
-use crate::store::FileEntry;
 
 /// Limit of simultaneous backups of a node. Each retains files that the store may have replaced.
 const MAX_CONCURRENT: usize = 2;

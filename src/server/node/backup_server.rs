@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use quorate_api::{ApiServices, Listeners, RequestLimits};
+use quorate_consistency::{BackupViews, ReplicaChanges};
+use quorate_core::model::TimestampMs;
+use quorate_raft::{Applied, BackupInfo, BackupState, CommandBody, Propose, ProposeError};
+use quorate_runtime::security::{ConnectionLimits, Keyring, Protocol, RateLimits};
+use quorate_service::{ServiceLimits, Services};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::ServeError;
 use super::listeners::{bind, take};
 use super::test_server::StoreAdmin;
-use crate::api::{self, ApiServices, Listeners, RequestLimits};
-use crate::consistency::{BackupViews, ReplicaChanges};
-use crate::model::TimestampMs;
-use crate::raft::{Applied, BackupInfo, BackupState, CommandBody, Propose, ProposeError};
-use crate::security::{ConnectionLimits, Keyring, Protocol, RateLimits};
-use crate::service::{ServiceLimits, Services};
 
 /// Long, since a backup may lie on a slow disk, and nobody else waits.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -76,7 +76,7 @@ impl BackupServer {
         let limits = RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 0 };
         let stop = CancellationToken::new();
         // If it fails, so do the calls, which say so.
-        tokio::spawn(api::serve(listeners, served, Arc::new(keyring), limits, stop.clone()));
+        tokio::spawn(quorate_api::serve(listeners, served, Arc::new(keyring), limits, stop.clone()));
         Ok(Self { address, key, log_time, _stop: stop.drop_guard() })
     }
 }

@@ -154,9 +154,10 @@ fn sync_tree(path: &Path) -> Result<(), IdentityError> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_raft::NodeIdentity;
+
     use super::super::identity::Origin;
     use super::*;
-    use crate::raft::NodeIdentity;
 
     const OLD: Identity = Identity { membership: NodeIdentity { lineage: 0xa, node_id: 2 }, origin: Origin::Join };
     const NEW: Identity = Identity { membership: NodeIdentity { lineage: 0xb, node_id: 2 }, origin: Origin::Recover };

@@ -9,9 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_raft::NodeIdentity;
 use serde::{Deserialize, Serialize};
-
-use crate::raft::NodeIdentity;
 
 const FORMAT: u32 = 1;
 /// The mode of a new data directory: only its owner has access.

@@ -3,20 +3,20 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions, ViewSource as _};
+use quorate_raft::{
+    Announcement, Connections, HistoryOptions, NodeAddress, NodeIdentity, PeerServer, Propose, Replica, ReplicaError,
+    ReplicaOptions, SupportedLevels,
+};
+use quorate_runtime::config::NodeConfig;
+use quorate_runtime::telemetry::{LastHour, LocalityLabels, METRICS};
+use quorate_service::Services;
+use quorate_storage::store::StoreOptions;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard, SetOnce};
 
 use super::identity::{DataDir, Identity, IdentityError, Origin};
 use super::raft_runtime::run_on;
-use crate::config::NodeConfig;
-use crate::consistency::{ReplicaChanges, ReplicaViews, StalenessOptions, ViewSource as _};
-use crate::raft::{
-    Announcement, Connections, HistoryOptions, NodeAddress, NodeIdentity, PeerServer, Propose, Replica, ReplicaError,
-    ReplicaOptions, SupportedLevels,
-};
-use crate::service::Services;
-use crate::store::StoreOptions;
-use crate::telemetry::{LastHour, LocalityLabels, METRICS};
 
 /// Why a node could not become a member.
 #[derive(Debug, thiserror::Error)]

@@ -6,16 +6,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::{Listeners, proving_nodes};
 use quorate_gate::authzen::PublicAddress;
+use quorate_raft::{NodeAddress, PeerServer};
+use quorate_runtime::config::{LimitsSection, NodeConfig};
+use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, Tls};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-
-use crate::api::{Listeners, proving_nodes};
-use crate::config::{LimitsSection, NodeConfig};
-use crate::raft::{NodeAddress, PeerServer};
-use crate::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, Tls};
 
 use super::open_files;
 use super::raft_runtime::run_on;

@@ -1,10 +1,10 @@
 //! The limit of open files of this process, and the share of connections in it: a node whose clients use up the files
 //! could not open those of its database.
 
+use quorate_runtime::security::ConnectionLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::listeners;
-use crate::security::ConnectionLimits;
 
 /// For the operator's machines: a scraper, probes, people.
 pub(super) const METRICS_CONNECTIONS: ConnectionLimits = ConnectionLimits { most: 128, most_from_one: None };

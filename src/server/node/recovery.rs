@@ -4,12 +4,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use futures::future::BoxFuture;
-use quorate_gate::ISSUER_KEYS_FOLDER;
-
-use crate::raft;
-use crate::raft::{BackupInfo, NodeIdentity, RestoreError, SurvivalReport, Survivor, SurvivorError};
-use crate::security::KEY_USE_FILE;
-use crate::store::StoreOptions;
+use quorate_raft::{BackupInfo, NodeIdentity, RestoreError, SurvivalReport, Survivor, SurvivorError};
+use quorate_runtime::security::KEY_USE_FILE;
+use quorate_storage::store::StoreOptions;
+use quorate_tokens::ISSUER_KEYS_FOLDER;
 
 use super::data_dir_swap::holds_data;
 use super::identity::{DataDir, Identity, IdentityError, Origin, failed};
@@ -66,7 +64,7 @@ impl Restoration {
         // Never 0, which stands for "none" between nodes. The lineage is new even if zookies are kept: it distinguishes
         // nodes and zookies from before and after the restore.
         let lineage = rand::random::<u64>().max(1);
-        let membership = raft::restore(&self.files, &self.making, lineage, expected, keep_zookies).await?;
+        let membership = quorate_raft::restore(&self.files, &self.making, lineage, expected, keep_zookies).await?;
         self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
         Ok(membership)
     }

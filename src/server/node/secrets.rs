@@ -6,13 +6,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_audit::AuditLog;
+use quorate_runtime::config::NodeConfig;
+use quorate_runtime::security::{CertificateProblem, Keyring, KeyringError, Protocol, Tls, TlsError};
+use quorate_runtime::telemetry::{CertificateLabels, IssuerLabels, METRICS};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::MissedTickBehavior;
-
-use crate::audit::AuditLog;
-use crate::config::NodeConfig;
-use crate::security::{CertificateProblem, Keyring, KeyringError, Protocol, Tls, TlsError};
-use crate::telemetry::{CertificateLabels, IssuerLabels, METRICS};
 
 /// Interval of the checks for changed files. SIGHUP triggers one at once.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(30);

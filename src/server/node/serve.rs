@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_api::{ApiServices, RequestLimits};
+use quorate_audit::{AuditLog, AuditOptions};
+use quorate_raft::{Connections, PeerServer};
+use quorate_runtime::config::NodeConfig;
+use quorate_runtime::telemetry::METRICS;
+use quorate_service::{ServiceLimits, Services};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-
-use crate::api;
-use crate::api::{ApiServices, RequestLimits};
-use crate::audit::{AuditLog, AuditOptions};
-use crate::config::NodeConfig;
-use crate::raft::{Connections, PeerServer};
-use crate::service::{ServiceLimits, Services};
-use crate::telemetry::METRICS;
 
 use super::admin::{Admin, own_status};
 use super::identity::{DataDir, IdentityError};
@@ -87,7 +85,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let node = Arc::new(Node::new(config, data, address, shared, answering, connections, raft.clone()));
     let told = Arc::downgrade(&node);
     peer_services
-        .report_with(move || told.upgrade().map_or_else(Vec::new, |node| api::write_report(own_status(&node))));
+        .report_with(move || told.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node))));
     node.resume().await.map_err(|error| ServeError::Start(error.to_string()))?;
 
     let stop_peers = CancellationToken::new();
@@ -99,7 +97,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let stopping = Arc::clone(&services);
     let api = ApiServices { services, cluster: admin, audit: audit.clone() };
     let keyring = Arc::clone(&secrets.keyring);
-    let api_server = tokio::spawn(api::serve(listeners, api, keyring, requests, stop_api.clone()));
+    let api_server = tokio::spawn(quorate_api::serve(listeners, api, keyring, requests, stop_api.clone()));
     announcement.print(matches!(node.life(), MembershipState::Member(_)));
 
     let fault = tokio::select! {

@@ -13,14 +13,13 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream, select};
-use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::MissedTickBehavior;
-
 use poller::ClusterPoller;
 use rates::{ClusterRates, RateTracker};
 use rendering::{Line, picture};
+use serde_json::json;
 use terminal::{Input, Screen};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::MissedTickBehavior;
 
 use super::overview::{ClusterOverview, to_json};
 use crate::cli::connection::ConnectionArgs;

@@ -14,13 +14,12 @@ use serde_json::json;
 use store_copy::{StoreCopy, StoreCopyResult};
 pub(super) use to_openfga as run_back;
 
+use super::source::SourceArgs;
 use crate::cli::connection::{Connection, ConnectionArgs, parse_duration, parse_endpoint};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{Output, note, print_line, progress};
 use crate::cli::tls::TlsArgs;
-
-use super::source::SourceArgs;
 
 mod client;
 mod id_map;

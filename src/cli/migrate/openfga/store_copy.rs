@@ -7,6 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::{TryStreamExt as _, stream};
 use prost_types::Timestamp;
 
+use super::client::OpenfgaEndpoint;
+use super::id_map::{CopiedStore, IdMap};
 use crate::api::to_json_text;
 use crate::cli::call_error::CallError;
 use crate::cli::failure::Failure;
@@ -15,9 +17,6 @@ use crate::wire::openfga::v1::{
     Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest, WriteRequestDeletes,
     WriteRequestWrites,
 };
-
-use super::client::OpenfgaEndpoint;
-use super::id_map::{CopiedStore, IdMap};
 
 /// Also read changes from this long before the copy began: clocks differ, and a source may report a write late.
 /// Repeating changes has no effect as long as they are in order.
@@ -409,9 +408,8 @@ fn hash(parts: &[&str]) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::openfga::v1::RelationshipCondition;
-
     use super::*;
+    use crate::wire::openfga::v1::RelationshipCondition;
 
     #[test]
     fn of_several_changes_to_a_tuple_the_last_one_counts() {

@@ -4,6 +4,7 @@
 use std::collections::BinaryHeap;
 use std::time::Instant;
 
+use super::fingerprint::subject_text;
 use crate::cli::failure::Failure;
 use crate::cli::migrate::verify::Sides;
 use crate::cli::relationship_syntax::wire_object_to_text;
@@ -11,8 +12,6 @@ use crate::schema::spicedb;
 use crate::wire::authzed::v1::check_bulk_permissions_pair::Response;
 use crate::wire::authzed::v1::check_permission_response::Permissionship;
 use crate::wire::authzed::v1::{CheckBulkPermissionsPair, CheckBulkPermissionsRequestItem, Relationship};
-
-use super::fingerprint::subject_text;
 
 /// The number of checks in a request.
 const CHECKS_PER_REQUEST: usize = 100;
@@ -194,9 +193,8 @@ impl Sample {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::relationship_syntax::{parse_tuple, relationship_to_wire};
-
     use super::*;
+    use crate::cli::relationship_syntax::{parse_tuple, relationship_to_wire};
 
     #[test]
     fn a_sample_is_asked_about_in_every_way_and_with_the_subject_of_another() {

@@ -13,15 +13,14 @@ use differences::Differences;
 use fingerprint::Fingerprint;
 use serde_json::json;
 
+use super::destination::{Destination, types_of};
+use super::initial_copy::ahead;
+use super::source::{Head, SourceArgs, problem};
 use crate::cli::call_error::CallError;
 use crate::cli::connection::{ConnectionArgs, parse_duration};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::migrate::source::Source;
 use crate::cli::output::{Output, progress, table};
-
-use super::destination::{Destination, types_of};
-use super::initial_copy::ahead;
-use super::source::{Head, SourceArgs, problem};
 
 mod answers;
 mod differences;

@@ -22,7 +22,6 @@ use quorate_core::schema::{Question, Schema};
 use quorate_edge::{PartialReplica, PartialReplicaState};
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowScope, PointQuestion};
-
 pub use table_plan::{TableKind, TablePlan};
 pub use tables::function_name;
 

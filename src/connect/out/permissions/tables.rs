@@ -5,11 +5,10 @@
 use quorate_convert::from_timestamp;
 use quorate_core::model::TimestampMs;
 
-use crate::error::ConnectorError;
-use crate::postgres::{PositionTable, PostgresError, array};
-
 use super::refresh::RowBatch;
 use super::table_plan::{TableKind, TablePlan};
+use crate::error::ConnectorError;
+use crate::postgres::{PositionTable, PostgresError, array};
 
 const MEMBERS: &str = "members";
 /// The set whose members are the suspended subjects. The name of every other set has a colon.

@@ -12,9 +12,8 @@ use std::time::Duration;
 use nodes::{Node, State};
 use points::{Parts, Process, above};
 
-use crate::enforcement::PointRegistration;
-
 use super::SafetyRule;
+use crate::enforcement::PointRegistration;
 
 mod nodes;
 mod points;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::{END, LEASE, MS, POINTS, World, clock, long, rate, within};
 use crate::enforcement::simulation::{Dice, Event, ProcessId, ToNode, ToPoint};
 use crate::enforcement::{CheckGuard, DeliveryState, EnforcementPoint, Relay, SafetyRule};
-
-use super::{END, LEASE, MS, POINTS, World, clock, long, rate, within};
 
 pub(super) struct Process {
     pub(super) point: EnforcementPoint,

@@ -1,18 +1,17 @@
 //! Checks that share results: of one subject on many resources, or of many subjects on one resource.
 
-use crate::engine::budget::Meter;
-use crate::engine::explanation::Verdict;
-use crate::engine::plan::{CallPlan, Expr, MemberId, Operand, Plan, SubjectKind};
-use crate::engine::{Budget, CheckContext, CheckError, Explanation, ExplanationLimits};
-use crate::model::{Decision, ObjectId, SubjectRef, TimestampMs};
-use crate::store::TupleReader;
-
 use super::calls::OperandValue;
 use super::evaluation::Evaluation;
 use super::node::{Node, TruthBound};
 use super::qualifiers::QualifierEvaluator;
 use super::request::{CAVEAT_STEPS_PER_READ, CheckOutcome, kind};
 use super::residual::Residual;
+use crate::engine::budget::Meter;
+use crate::engine::explanation::Verdict;
+use crate::engine::plan::{CallPlan, Expr, MemberId, Operand, Plan, SubjectKind};
+use crate::engine::{Budget, CheckContext, CheckError, Explanation, ExplanationLimits};
+use crate::model::{Decision, ObjectId, SubjectRef, TimestampMs};
+use crate::store::TupleReader;
 
 /// The most nodes that an evaluation keeps for the next question; with more, the next one begins without results.
 const MAX_CACHED_NODES: usize = 1_000_000;

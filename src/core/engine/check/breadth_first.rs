@@ -12,13 +12,12 @@ use std::ops::ControlFlow;
 
 use smallvec::SmallVec;
 
-use crate::engine::CheckError;
-use crate::engine::plan::{Arrow, Body, Edge, RelationPlan};
-
 use super::memo::SubjectMemo;
 use super::node::Node;
 use super::reader::{Reader, TupleEdge};
 use super::reverse_scan::{REVERSE_SCAN_THRESHOLD, first_held};
+use crate::engine::CheckError;
+use crate::engine::plan::{Arrow, Body, Edge, RelationPlan};
 
 /// A node of a walk, and the step that led to it; the root has none.
 #[derive(Debug, Clone, Copy)]

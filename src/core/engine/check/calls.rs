@@ -8,17 +8,16 @@ use std::ops::ControlFlow;
 
 use smallvec::SmallVec;
 
+use super::evaluation::Evaluation;
+use super::explain::ExplanationBuilder;
+use super::node::Node;
+use super::reader::Reader;
 use crate::caveat::{ArgumentValue, CaveatContext, CaveatOutcome, ContextError, Dialect, EvaluationError, ValueType};
 use crate::engine::CheckError;
 use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdict};
 use crate::engine::plan::{CallPlan, MemberId, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
-
-use super::evaluation::Evaluation;
-use super::explain::ExplanationBuilder;
-use super::node::Node;
-use super::reader::Reader;
 
 /// The values of the subject's attributes that were read; `None` for an attribute without a usable one.
 pub(super) type SubjectValues = foldhash::HashMap<MemberId, Option<ArgumentValue>>;

@@ -4,14 +4,6 @@
 
 use std::ops::ControlFlow;
 
-use crate::engine::CheckError;
-use crate::engine::budget::{Budget, Meter};
-use crate::engine::explanation::Verdict;
-use crate::engine::plan::{Arrow, Body, Edge, Expr, MemberId, Plan, RelationPlan, SubjectKind};
-use crate::model::{Decision, ObjectId, SubjectRef};
-use crate::schema::ExclusionCycle;
-use crate::store::TupleReader;
-
 use super::breadth_first::{BreadthFirstSearch, SearchState};
 use super::calls::SubjectValues;
 use super::memo::{Memo, Subject, SubjectMemo};
@@ -21,6 +13,13 @@ use super::reader::Reader;
 use super::request::CheckOutcome;
 use super::reverse_scan::{ReverseScans, first_held};
 use super::small_map::SmallMap;
+use crate::engine::CheckError;
+use crate::engine::budget::{Budget, Meter};
+use crate::engine::explanation::Verdict;
+use crate::engine::plan::{Arrow, Body, Edge, Expr, MemberId, Plan, RelationPlan, SubjectKind};
+use crate::model::{Decision, ObjectId, SubjectRef};
+use crate::schema::ExclusionCycle;
+use crate::store::TupleReader;
 
 /// All checks of one subject over one view.
 pub(super) struct Evaluation<'a> {

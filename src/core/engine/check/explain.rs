@@ -14,6 +14,8 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
+use super::evaluation::Evaluation;
+use super::node::{Node, TruthBound};
 use crate::engine::CheckError;
 use crate::engine::budget::Budget;
 use crate::engine::explanation::{Condition, Explanation, ExplanationLimits, Proof, Step, Verdict};
@@ -23,9 +25,6 @@ use crate::model::{
     ObjectId, ObjectRef, RelationName, SubjectFilter, SubjectRef, SubjectRelationFilter, TupleFilter, TupleKey,
 };
 use crate::store::TupleRow;
-
-use super::evaluation::Evaluation;
-use super::node::{Node, TruthBound};
 
 /// Tuples that are read at a time.
 const PAGE: usize = 128;

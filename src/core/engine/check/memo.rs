@@ -29,11 +29,10 @@
 
 use std::cell::OnceCell;
 
-use crate::engine::plan::{MemberId, Plan, ReachSet, SubjectKind};
-use crate::model::{ObjectId, ObjectRef, SubjectRef};
-
 use super::node::{Node, ObjectIx};
 use super::small_map::SmallMap;
+use crate::engine::plan::{MemberId, Plan, ReachSet, SubjectKind};
+use crate::model::{ObjectId, ObjectRef, SubjectRef};
 
 /// Everything known so far. Results of one subject only.
 #[derive(Debug)]

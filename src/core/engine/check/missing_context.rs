@@ -9,15 +9,14 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::mem;
 use std::ops::ControlFlow;
 
+use super::evaluation::Evaluation;
+use super::node::{Node, TruthBound};
+use super::reader::TupleEdge;
 use crate::engine::CheckError;
 use crate::engine::explanation::Verdict;
 use crate::engine::plan::{Arrow, Body, Edge, Expr, RelationPlan};
 use crate::model::{CaveatUse, Qualifiers};
 use crate::schema::ExclusionCycle;
-
-use super::evaluation::Evaluation;
-use super::node::{Node, TruthBound};
-use super::reader::TupleEdge;
 
 /// With more names than this, only those of the question itself are kept, since each node has a copy.
 const MAX_SHARED_PARAMETERS: usize = 16;

@@ -3,11 +3,10 @@
 use foldhash::HashMap;
 use smallvec::SmallVec;
 
-use crate::engine::plan::MemberId;
-use crate::model::ObjectId;
-
 use super::small_map;
 use super::small_map::INLINE_ENTRIES;
+use crate::engine::plan::MemberId;
+use crate::model::ObjectId;
 
 /// An object id within one evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::node::TruthBound;
 use crate::caveat::{CaveatContext, CaveatOutcome};
 use crate::engine::budget::Meter;
 use crate::engine::explanation::{CaveatProof, CaveatResult, TupleProof, Verdict};
@@ -13,8 +14,6 @@ use crate::engine::plan::Plan;
 use crate::engine::{CheckContext, CheckError};
 use crate::model::{CaveatUse, Qualifiers, TimestampMs};
 use crate::store::TupleRow;
-
-use super::node::TruthBound;
 
 /// The most bytes of stored contexts whose verdicts are kept; further ones are evaluated each time.
 const MAX_CACHED_BYTES: usize = 4 << 20;

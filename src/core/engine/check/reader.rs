@@ -8,17 +8,16 @@ use std::ops::ControlFlow;
 
 use foldhash::HashMap;
 
+use super::memo::Subject;
+use super::node::{Node, ObjectInterner, ObjectIx};
+use super::qualifiers::QualifierEvaluator;
+use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, ReverseScans};
 use crate::engine::CheckError;
 use crate::engine::budget::Meter;
 use crate::engine::explanation::{TupleProof, Verdict};
 use crate::engine::plan::{Arrow, Body, MemberId, Plan, ReachSet, RelationPlan, TypeId};
 use crate::model::{ObjectRef, Qualifiers, RelationName, SubjectFilter, SubjectRef, Tuple, TupleFilter, TupleKey};
 use crate::store::{Probe, StoreError, SubjectRow, TupleReader, TupleRow};
-
-use super::memo::Subject;
-use super::node::{Node, ObjectInterner, ObjectIx};
-use super::qualifiers::QualifierEvaluator;
-use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, ReverseScans};
 
 /// Reads one view for one evaluation.
 pub(super) struct Reader<'a> {

@@ -2,16 +2,15 @@
 
 use foldhash::{HashMap, HashMapExt};
 
+use super::batch::SubjectChecks;
+use super::evaluation::Evaluation;
+use super::qualifiers::QualifierEvaluator;
 use crate::caveat::CaveatContext;
 use crate::engine::plan::{CallPlan, MemberId, Plan, SubjectKind, TypeId};
 use crate::engine::{Budget, CheckError, Explanation, ExplanationLimits, Verdict, suspension};
 use crate::model::{Decision, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs, TypeName};
 use crate::schema::{Call, WildcardSubjects};
 use crate::store::TupleReader;
-
-use super::batch::SubjectChecks;
-use super::evaluation::Evaluation;
-use super::qualifiers::QualifierEvaluator;
 
 /// One question.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -5,14 +5,13 @@
 
 use std::sync::Arc;
 
+use super::evaluation::Evaluation;
+use super::node::{Node, TruthBound};
 use crate::engine::CheckError;
 use crate::engine::budget::{Budget, Meter};
 use crate::engine::explanation::Verdict;
 use crate::engine::plan::{Body, Expr, MemberId, Plan};
 use crate::model::{Decision, ObjectId};
-
-use super::evaluation::Evaluation;
-use super::node::{Node, TruthBound};
 
 /// The most rewrites on one way. They form a list, which is freed recursively.
 const MAX_REWRITES: usize = 200;

@@ -9,15 +9,14 @@ use std::collections::BTreeMap;
 
 use foldhash::{HashMap, HashSet, HashSetExt};
 
-use crate::engine::CheckError;
-use crate::engine::plan::MemberId;
-use crate::model::Qualifiers;
-use crate::store::ProbeHint;
-
 use super::memo::SubjectMemo;
 use super::node::{Node, ObjectIx};
 use super::reader::Reader;
 use super::small_map::SmallMap;
+use crate::engine::CheckError;
+use crate::engine::plan::MemberId;
+use crate::model::Qualifiers;
+use crate::store::ProbeHint;
 
 /// When this many objects wait, the subject's side is worth reading. Small in tests, which have little data.
 pub(super) const REVERSE_SCAN_THRESHOLD: usize = if cfg!(test) { 3 } else { 16 };

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::*;
 use crate::engine::{Budget, CheckContext, CheckError, Plan, check};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TypeName};
 use crate::store::{StoreError, TupleReader};
-
-use super::*;
 
 /// What the lookups are asked over.
 pub(in crate::engine) struct World<'a> {

@@ -2,16 +2,15 @@
 //!
 //! What they find is a candidate and nothing more. A check decides, which also sees whether a second value stands there.
 
+use super::LookupError;
+use super::budget::LookupMeter;
+use super::scan::Scan;
 use crate::engine::CheckError;
 use crate::engine::check::{OperandValue, SubjectChecks, wrong_type};
 use crate::engine::explanation::Verdict;
 use crate::engine::plan::{CallPlan, IndexedAttribute, MemberId, Plan, TypeId};
 use crate::model::{ObjectId, ObjectRef, SubjectRef};
 use crate::schema::AttributeHolder;
-
-use super::LookupError;
-use super::budget::LookupMeter;
-use super::scan::Scan;
 
 /// The scan for the objects on which a call in `member` can hold for the subject of `checks`; `None` if it holds on
 /// none. Refuses a call that can hold on objects that no index finds.

@@ -18,9 +18,10 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 
-pub use crate::engine::error::LookupError;
 #[cfg(test)]
 pub(super) use agreement_tests::World;
 pub use budget::{BatchContext, LookupBudget};
 pub use resources::{FoundResource, ResourceLookup, ResourceQuestion};
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuestion};
+
+pub use crate::engine::error::LookupError;

@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use foldhash::{HashSet, HashSetExt as _};
 
+use super::budget::LookupMeter;
+use super::scan::{CertainUntil, Scan, object_of};
+use super::{LookupError, attribute_scans};
 use crate::engine::check::SubjectChecks;
 use crate::engine::plan::{MemberId, Plan, ReverseEdgeKind, ReversePlan, SubjectKind};
 use crate::model::{ObjectId, ObjectRef, SubjectRef, TimestampMs};
 use crate::store::TupleReader;
-
-use super::budget::LookupMeter;
-use super::scan::{CertainUntil, Scan, object_of};
-use super::{LookupError, attribute_scans};
 
 /// An object on which the subject may have the wanted member.
 #[derive(Debug)]

@@ -3,15 +3,14 @@
 //! Each object is returned once. The position of a result counts the candidates of the walk up to it, so continuing
 //! after a position repeats the walk, but none of the checks.
 
+use super::budget::LookupMeter;
+use super::resource_walk::{Candidate, ResourceWalk};
+use super::{BatchContext, LookupBudget, LookupError};
 use crate::engine::check::{SubjectChecks, member, subject_kind};
 use crate::engine::plan::{MemberId, Plan, SubjectKind};
 use crate::engine::{CheckContext, CheckError, suspension};
 use crate::model::{Decision, ObjectId, RelationName, SubjectRef, TimestampMs, TypeName};
 use crate::store::TupleReader;
-
-use super::budget::LookupMeter;
-use super::resource_walk::{Candidate, ResourceWalk};
-use super::{BatchContext, LookupBudget, LookupError};
 
 /// The question.
 #[derive(Debug, Clone, PartialEq, Eq)]

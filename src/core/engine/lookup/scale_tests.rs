@@ -1,13 +1,12 @@
 //! What lookups cost where there is much to find: in proportion to it, not to its square.
 
+use super::tests::{all_resources, all_subjects, decision};
+use super::*;
 use crate::engine::CancelToken;
 use crate::engine::testbed::{
     Fixture, SchemaText, any, computed, groups, in_graph, minus, object, or, qualified, relation_name, type_name,
 };
 use crate::model::TimestampMs;
-
-use super::tests::{all_resources, all_subjects, decision};
-use super::*;
 
 /// 100,000 documents in 1,000 folders; tom sees 10,000 through 100 folders of his group, and is banned from some.
 #[test]

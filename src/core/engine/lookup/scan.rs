@@ -2,15 +2,14 @@
 
 use std::ops::ControlFlow;
 
+use super::LookupError;
+use super::budget::{BRIEF_READS, LookupMeter};
 use crate::engine::plan::{MemberId, Plan};
 use crate::model::{
     ObjectId, ObjectRef, Qualifiers, SubjectFilter, SubjectRef, SubjectRelationFilter, TimestampMs, TupleFilter,
     TupleKey, TypeName,
 };
 use crate::store::{TupleReader, TupleRow};
-
-use super::LookupError;
-use super::budget::{BRIEF_READS, LookupMeter};
 
 /// Rows read at a time.
 const ROWS_PER_READ: u64 = 1_000;

@@ -13,15 +13,14 @@ use std::sync::Arc;
 
 use foldhash::{HashSet, HashSetExt as _};
 
+use super::budget::LookupMeter;
+use super::scan::{CertainUntil, Scan};
+use super::{LookupError, attribute_scans};
 use crate::engine::check::{Residual, SubjectChecks};
 use crate::engine::explanation::Verdict;
 use crate::engine::plan::{Arrow, Body, CallPlan, Edge, Expr, MemberId, Plan, RelationPlan, SubjectKind, TypeId};
 use crate::model::{ObjectId, RelationName, TimestampMs, TupleFilter, TupleKey, TypeName};
 use crate::store::TupleReader;
-
-use super::budget::LookupMeter;
-use super::scan::{CertainUntil, Scan};
-use super::{LookupError, attribute_scans};
 
 /// A subject of the wanted kind that was met.
 #[derive(Debug)]

@@ -9,16 +9,15 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt as _};
 
+use super::budget::LookupMeter;
+use super::scan::CertainUntil;
+use super::subject_walk::{Candidate, SubjectWalk};
+use super::{BatchContext, LookupBudget, LookupError};
 use crate::engine::check::{Residual, ResourceChecks, SubjectChecks, earlier, kind, resource_member};
 use crate::engine::plan::{MemberId, Plan, SubjectKind};
 use crate::engine::{CheckContext, suspension};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs, TypeName};
 use crate::store::TupleReader;
-
-use super::budget::LookupMeter;
-use super::scan::CertainUntil;
-use super::subject_walk::{Candidate, SubjectWalk};
-use super::{BatchContext, LookupBudget, LookupError};
 
 /// The question.
 #[derive(Debug, Clone, PartialEq, Eq)]

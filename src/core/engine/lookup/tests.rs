@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use super::*;
 use crate::engine::testbed::{
     Fixture, SchemaText, and, computed, groups, guarded_folders, minus, object, or, relation_name, subject, type_name,
 };
 use crate::engine::{CancelToken, CheckContext, CheckError};
 use crate::model::{Decision, TimestampMs};
 use crate::schema::Rewrite;
-
-use super::*;
 
 pub(super) fn decision(decision: &Decision) -> String {
     match decision {

@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
+use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, MemberId};
 use crate::caveat::{ArgumentValue, Caveat, EqualitySide, ParameterType};
 use crate::model::RelationName;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Schema};
-
-use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, MemberId};
 
 /// A call, compiled.
 #[derive(Debug)]

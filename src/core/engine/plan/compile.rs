@@ -5,9 +5,6 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
 
-use crate::model::{RelationName, TypeName};
-use crate::schema::{self, AllowedSubject, ArrowKind, InvalidTuples, Rewrite, Schema, TypeRestriction};
-
 use super::calls::{CallPlan, put_leaders_first};
 use super::compiled_schema::{
     Arrow, Body, Edge, Expr, Hop, Member, MemberId, Plan, RelationPlan, Type, TypeId, Userset,
@@ -15,6 +12,8 @@ use super::compiled_schema::{
 use super::cycles::circular;
 use super::inactive_version::{InactiveVersionMembers, Polarity};
 use super::reachability::{Reachability, dependents, impure, unnamed};
+use crate::model::{RelationName, TypeName};
+use crate::schema::{self, AllowedSubject, ArrowKind, InvalidTuples, Rewrite, Schema, TypeRestriction};
 
 impl Plan {
     /// Compiles `schema`.

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::calls::CallPlan;
+use super::reachability::{ReachSet, Reachability, expr_references};
 use crate::caveat::Caveat;
 use crate::model::{ObjectRef, Qualifiers, RelationName, Tuple, TypeName};
 use crate::schema::{InvalidTuples, Schema, TypeRestriction, WildcardSubjects};
-
-use super::calls::CallPlan;
-use super::reachability::{ReachSet, Reachability, expr_references};
 
 /// A relation with at most so many usersets finds one by comparing all.
 const LINEAR_SEARCH_USERSETS: usize = 2;

@@ -14,10 +14,9 @@
 
 use std::cell::RefCell;
 
+use super::compiled_schema::{Body, Expr, MemberId, RelationPlan, TypeId};
 use crate::model::{RelationName, TypeName};
 use crate::schema::{Member, Relation, Schema, TypeRestriction};
-
-use super::compiled_schema::{Body, Expr, MemberId, RelationPlan, TypeId};
 
 /// Whether a member is used for granting or for excluding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt as _};
 
-use crate::model::RelationName;
-
 use super::calls::CallPlan;
 use super::compiled_schema::{Arrow, Body, Edge, Expr, MemberId, Plan, RelationPlan, SubjectKind, TypeId};
+use crate::model::RelationName;
 
 /// What leads to one member.
 #[derive(Debug)]

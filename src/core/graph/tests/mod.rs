@@ -6,11 +6,10 @@ mod readers;
 mod scopes;
 mod trees;
 
+use super::{GraphRevision, GraphView, GraphWriter, RelationSet};
 use crate::model::{
     CaveatUse, ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, TimestampMs, Tuple, TupleKey,
 };
-
-use super::{GraphRevision, GraphView, GraphWriter, RelationSet};
 
 fn rev(index: u64) -> Revision {
     Revision::new(index)

@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::error::{ModelError, ModelRule, RuleViolation, of_conditions};
+use super::model::{Condition, Model, Restriction, Subjects, Userset, is_json};
+use super::names::{NamedRelation, Names};
+use super::validate::judge;
 use crate::caveat::{Caveat, CompileError, Dialect};
 use crate::model::{CaveatName, RelationName};
 use crate::schema::validate::MAX_PATTERNS_BYTES;
@@ -10,11 +14,6 @@ use crate::schema::{
     AllowedSubject, ArrowKind, Definition, DefinitionLayout, ExclusionCycle, InvalidTuples, Member, Permission,
     Relation, Rewrite, Schema, SchemaError, SchemaLayout, TypeRestriction, WildcardSubjects,
 };
-
-use super::error::{ModelError, ModelRule, RuleViolation, of_conditions};
-use super::model::{Condition, Model, Restriction, Subjects, Userset, is_json};
-use super::names::{NamedRelation, Names};
-use super::validate::judge;
 
 impl Model {
     /// The schema of the model, if the model is valid.

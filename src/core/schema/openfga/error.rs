@@ -1,8 +1,7 @@
 //! Errors in a model, with the file that they are in.
 
-use crate::schema::SchemaError;
-
 use super::model::{File, TextRange};
+use crate::schema::SchemaError;
 
 /// The OpenFGA rule that a model breaks. The details of an error contain its name, for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::schema::SchemaError;
-
 use super::model::{At, TextRange};
+use crate::schema::SchemaError;
 
 /// A value and the text that it is part of.
 #[derive(Debug, Clone, Copy)]

@@ -20,11 +20,11 @@ mod validate;
 mod write_dsl;
 mod write_json;
 
-use super::{Schema, SchemaError};
-
 pub use error::{ModelError, Unwritable};
 pub use model::Model;
 pub use modules::ModuleFile;
+
+use super::{Schema, SchemaError};
 
 /// Reads a model, as text or JSON, and validates it.
 pub fn parse(text: &str) -> Result<Schema, SchemaError> {

@@ -2,12 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::model::limits;
-use crate::schema::SchemaError;
-
 use super::error::{ModelError, ModelRule, RuleViolation};
 use super::model::{At, File, Model, TextRange};
 use super::read_dsl::{self, Header, Parsed};
+use crate::model::limits;
+use crate::schema::SchemaError;
 
 /// A file that holds a module.
 #[derive(Debug, Clone)]

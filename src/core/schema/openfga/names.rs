@@ -2,10 +2,9 @@
 
 use std::collections::HashMap;
 
-use crate::model::{CaveatName, RelationName, TypeName};
-
 use super::error::{ModelRule, RuleViolation};
 use super::model::{At, Condition, Model, Relation, Restriction, Subjects, TypeDefinition};
+use crate::model::{CaveatName, RelationName, TypeName};
 
 /// The index of a relation in the order of the model.
 pub(super) type RelationId = usize;

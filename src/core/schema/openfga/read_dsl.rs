@@ -1,14 +1,13 @@
 //! Reads the text of a model by the official grammar: lines and blanks count, `define` stands on a line of its own,
 //! parentheses separate different operators, and the types that can be written come first.
 
+use super::error::of_conditions;
+use super::model::{At, Condition, File, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset};
+use super::text_cursor::{TextCursor, without_comments};
 use crate::caveat::ParameterType;
 use crate::model::limits;
 use crate::schema::SchemaError;
 use crate::schema::caveat_text::{self, Extent};
-
-use super::error::of_conditions;
-use super::model::{At, Condition, File, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset};
-use super::text_cursor::{TextCursor, without_comments};
 
 #[derive(Debug)]
 pub(super) struct Parsed {

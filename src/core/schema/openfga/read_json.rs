@@ -1,15 +1,14 @@
 //! Reads the JSON of a model, in the form of OpenFGA's API. Field names may be in snake case or camel case, as in
 //! protocol buffers. Unknown fields are ignored.
 
-use crate::caveat::ParameterType;
-use crate::model::limits;
-use crate::schema::SchemaError;
-
 use super::json::Node;
 use super::model::{
     At, Condition, File, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset, is_json,
 };
 use super::read_dsl;
+use crate::caveat::ParameterType;
+use crate::model::limits;
+use crate::schema::SchemaError;
 
 /// Reads a text that is a whole model.
 pub(super) fn read(text: &str) -> Result<Model, SchemaError> {

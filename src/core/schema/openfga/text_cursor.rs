@@ -1,8 +1,7 @@
 //! A cursor for the text of a model, where blanks, lines and names all have a meaning.
 
-use crate::schema::SchemaError;
-
 use super::model::{At, TextRange};
+use crate::schema::SchemaError;
 
 /// Words that cannot be names. Other keywords, such as `model` and `type`, can.
 const RESERVED: [&str; 11] =

@@ -5,12 +5,11 @@
 
 use std::collections::HashSet;
 
-use crate::model::limits;
-
 use super::cycles;
 use super::error::{ModelRule, RuleViolation};
 use super::model::{At, Model, Restriction, Subjects, Userset};
 use super::names::{NamedRelation, Names, RelationId};
+use crate::model::limits;
 
 /// The names of `model`, if it is valid. Otherwise the error is about the first faulty relation in the text.
 pub(super) fn judge(model: &Model) -> Result<Names<'_>, RuleViolation> {

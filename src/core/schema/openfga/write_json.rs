@@ -2,9 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::caveat::ParameterType;
-
 use super::model::{Condition, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset};
+use crate::caveat::ParameterType;
 
 impl Model {
     /// The model as JSON. Omits what the official transformer omits.

@@ -6,6 +6,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::annotations::{Annotations, incomplete_annotations};
+use super::ast::{Block, CaveatNode, Expr, File, MemberBody, MemberNode, ParameterNode, Statement, StatementKind};
+use super::features::Feature;
+use super::parser::parse_text;
+use super::partials::Partials;
 use crate::caveat::{Caveat, CompileError, ParameterType, ValueType};
 use crate::model::{CaveatName, RelationName, TypeName, limits};
 use crate::schema::error::quoted;
@@ -15,12 +20,6 @@ use crate::schema::{
     AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Member, Permission, Relation, Rewrite, Schema,
     SchemaError,
 };
-
-use super::annotations::{Annotations, incomplete_annotations};
-use super::ast::{Block, CaveatNode, Expr, File, MemberBody, MemberNode, ParameterNode, Statement, StatementKind};
-use super::features::Feature;
-use super::parser::parse_text;
-use super::partials::Partials;
 
 /// Reads and validates a schema text. A text without definitions is a valid, empty schema.
 ///

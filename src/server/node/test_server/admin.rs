@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-
-use super::stores::TestStore;
-use crate::consistency::ViewSource as _;
-use crate::model::{Error, ErrorCode, Locality, PlaceName};
-use crate::raft::{NodeIdentity, SupportedLevels};
-use crate::service::{
+use quorate_consistency::ViewSource as _;
+use quorate_core::model::{Error, ErrorCode, Locality, PlaceName};
+use quorate_raft::{NodeIdentity, SupportedLevels};
+use quorate_service::{
     BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, MemberChange, MemberChangeResult,
     MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
 };
+
+use super::stores::TestStore;
 
 /// The administration of one store, or of none.
 pub(in crate::node) struct StoreAdmin {

@@ -10,18 +10,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) use admin::StoreAdmin;
 use futures::future::BoxFuture;
+use quorate_api::{ApiServices, Listeners, RequestLimits};
+use quorate_runtime::security::{ConnectionLimits, Listener, Protocol, RateLimits};
+use quorate_service::{ServiceLimits, Services};
+use quorate_validation::StoreData;
+use stores::TestStores;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::listeners::{bind, print_ready, public_address, take};
 use super::{ServeError, open_files};
-use crate::api::{self, ApiServices, Listeners, RequestLimits};
-use crate::security::{ConnectionLimits, Listener, Protocol, RateLimits};
-use crate::service::{ServiceLimits, Services};
-use crate::validation::StoreData;
-pub(super) use admin::StoreAdmin;
-use stores::TestStores;
 
 /// Long, since a machine that is busy with tests is slow, and a hanging test is noticed anyway.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -101,7 +101,7 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
     let requests = RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: WATCHES };
     // Connections are accepted already, and wait until they are served.
     print_ready(ready);
-    let served = api::serve_per_key(listeners, nobody, stores, requests, shutdown);
+    let served = quorate_api::serve_per_key(listeners, nobody, stores, requests, shutdown);
     served.await.map_err(|error| ServeError::Server("client", error.to_string()))
 }
 

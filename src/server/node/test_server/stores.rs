@@ -8,15 +8,14 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_api::{KeyServices, PerKey};
+use quorate_consistency::{ReplicaChanges, Requirement, ViewSource};
+use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
+use quorate_raft::{AppliedMark, FeatureLevel, InMemoryLog, Shadow};
+use quorate_runtime::clock::wall_clock;
+use quorate_service::Services;
+use quorate_storage::store::{KeyValues, MemoryStore, ReadView, StateStore as _, StoreCatalog};
 use tokio::sync::watch;
-
-use crate::api::{KeyServices, PerKey};
-use crate::clock::wall_clock;
-use crate::consistency::{ReplicaChanges, Requirement, ViewSource};
-use crate::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
-use crate::raft::{AppliedMark, FeatureLevel, InMemoryLog, Shadow};
-use crate::service::Services;
-use crate::store::{KeyValues, MemoryStore, ReadView, StateStore as _, StoreCatalog};
 
 use super::admin::StoreAdmin;
 
@@ -216,8 +215,9 @@ impl ViewSource for TestStore {
 mod tests {
     use std::time::Duration;
 
+    use quorate_service::ServiceLimits;
+
     use super::*;
-    use crate::service::ServiceLimits;
 
     fn stores(most: usize) -> TestStores {
         let wait = Duration::from_secs(20);

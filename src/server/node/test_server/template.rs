@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreUlid, TupleUpdate, UpdateKind, limits};
+use quorate_service::{Call, Past, Services, StalenessBound, WriteTuples};
+use quorate_storage::store::MemoryStore;
+use quorate_validation::StoreData;
+
 use super::stores::TestStore;
-use crate::model::{Error, ErrorCode, Language, StoreId, StoreUlid, TupleUpdate, UpdateKind, limits};
-use crate::service::{Call, Past, Services, StalenessBound, WriteTuples};
-use crate::store::MemoryStore;
-use crate::validation::StoreData;
 
 /// A write takes this many relationships, which fit into one entry even with the largest contexts.
 const PER_WRITE: usize = limits::UPDATES_PER_WRITE / 10;

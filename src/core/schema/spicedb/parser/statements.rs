@@ -1,14 +1,13 @@
 //! The statements of a text: features, definitions, partials, imports, and what stands inside of them.
 
-use crate::schema::error::quoted;
-use crate::schema::{AllowedSubject, TypeRestriction};
-
 use super::super::ast::{
     At, Block, CaveatNode, Expr, File, Item, MemberBody, MemberNode, ParameterNode, Statement, StatementKind,
 };
 use super::super::features::Feature;
 use super::super::lexer::TokenKind;
 use super::{Outcome, Parser};
+use crate::schema::error::quoted;
+use crate::schema::{AllowedSubject, TypeRestriction};
 
 impl Parser<'_> {
     pub(super) fn file(mut self) -> Outcome<File> {

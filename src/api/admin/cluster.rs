@@ -1,0 +1,387 @@
+//! `quorate.v1.ClusterService`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use prost::Message as _;
+use quorate_core::model::{Error, ErrorCode, PlaceName};
+use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::telemetry::{Latency, Sample};
+use quorate_service::{
+    ClusterAdmin, ClusterStatus, FeatureLevel, JoinAs, JoinProgress, JoinStage, MemberChange, MemberChangeResult,
+    MemberReport, MemberStatus, NodeState,
+};
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::cluster_service_server::ClusterService;
+use serde_json::json;
+use tonic::{Request, Response, Status};
+
+use crate::audit::summary;
+use crate::deadline::deadline;
+use crate::problems::{Observer, find_problems, of_sources};
+use crate::to_status;
+
+/// The maximum number of peers in a join request.
+const MOST_PEERS: usize = 100;
+
+/// Default time limit for a change to the members.
+const CHANGE: Duration = Duration::from_secs(30);
+
+/// Time limit for the report of each other member in an overview.
+const MEMBER_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Serves administration.
+pub(crate) struct Cluster {
+    admin: Arc<dyn ClusterAdmin>,
+}
+
+impl Cluster {
+    pub(crate) fn new(admin: Arc<dyn ClusterAdmin>) -> Self {
+        Self { admin }
+    }
+
+    /// Changes a member, and returns whether anything had to be done.
+    async fn change(&self, change: MemberChange, deadline: Instant) -> Result<bool, Status> {
+        let (MemberChange::Promote { node_id } | MemberChange::Demote { node_id } | MemberChange::Remove { node_id }) =
+            change
+        else {
+            return Err(to_status(Error::new(ErrorCode::Internal, "a transfer is no change of one member")));
+        };
+        note_what(|| json!({ "node_id": node_id }));
+        let MemberChangeResult { changed, .. } =
+            self.admin.change_members(change, deadline).await.map_err(to_status)?;
+        note_answer(|| json!({ "changed": changed }));
+        Ok(changed)
+    }
+}
+
+#[tonic::async_trait]
+impl ClusterService for Cluster {
+    type JoinStream = BoxStream<'static, Result<wire::JoinProgress, Status>>;
+
+    async fn init(&self, _: Request<wire::InitRequest>) -> Result<Response<wire::InitResponse>, Status> {
+        let formed = self.admin.init().await.map_err(to_status)?;
+        note_answer(|| json!({ "lineage": lineage_text(formed.lineage), "node_id": formed.node_id }));
+        Ok(Response::new(wire::InitResponse { lineage: lineage_text(formed.lineage), node_id: formed.node_id }))
+    }
+
+    async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<Self::JoinStream>, Status> {
+        let wire::JoinRequest { peers, learner } = request.into_inner();
+        if peers.is_empty() || peers.len() > MOST_PEERS {
+            let message = format!("name 1 to {MOST_PEERS} peer addresses (host:port) of members");
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
+        }
+        note_what(|| summary::join(&peers, learner));
+        let join_as = if learner { JoinAs::Learner } else { JoinAs::Voter };
+        let progress = self.admin.join(peers, join_as).await.map_err(to_status)?;
+        Ok(Response::new(progress.map(|report| report.map(from_progress).map_err(to_status)).boxed()))
+    }
+
+    async fn status(&self, _: Request<wire::StatusRequest>) -> Result<Response<wire::StatusResponse>, Status> {
+        let status = self.admin.status().await.map_err(to_status)?;
+        Ok(Response::new(from_status(ClusterStatus { last_hour: Vec::new(), ..status })))
+    }
+
+    async fn overview(
+        &self,
+        request: Request<wire::OverviewRequest>,
+    ) -> Result<Response<wire::OverviewResponse>, Status> {
+        let mut asked = from_status(self.admin.status().await.map_err(to_status)?);
+        let mut members: Vec<_> = self.admin.ask_members(MEMBER_PATIENCE).await.into_iter().map(from_report).collect();
+        let mut problems = find_problems(&asked, &members, Observer::Node);
+        problems.extend(of_sources(&self.admin.source_summary()));
+        if !request.get_ref().with_last_hour {
+            for status in members.iter_mut().filter_map(|member| member.status.as_mut()).chain([&mut asked]) {
+                status.last_hour.clear();
+            }
+        }
+        Ok(Response::new(wire::OverviewResponse { asked: Some(asked), members, problems }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<wire::TransferLeaderRequest>,
+    ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let to = Some(request.into_inner().to).filter(|to| *to != 0);
+        note_what(|| json!({ "to": to }));
+        let done = self.admin.change_members(MemberChange::TransferLeader { to }, deadline).await.map_err(to_status)?;
+        let MemberChangeResult { leader, term, changed } = done;
+        note_answer(|| json!({ "leader": leader, "term": term, "changed": changed }));
+        Ok(Response::new(wire::TransferLeaderResponse { leader_id: leader, term, changed }))
+    }
+
+    async fn promote(&self, request: Request<wire::PromoteRequest>) -> Result<Response<wire::PromoteResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let change = MemberChange::Promote { node_id: request.into_inner().node_id };
+        let changed = self.change(change, deadline).await?;
+        Ok(Response::new(wire::PromoteResponse { changed }))
+    }
+
+    async fn demote(&self, request: Request<wire::DemoteRequest>) -> Result<Response<wire::DemoteResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let change = MemberChange::Demote { node_id: request.into_inner().node_id };
+        let changed = self.change(change, deadline).await?;
+        Ok(Response::new(wire::DemoteResponse { changed }))
+    }
+
+    async fn remove(&self, request: Request<wire::RemoveRequest>) -> Result<Response<wire::RemoveResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let change = MemberChange::Remove { node_id: request.into_inner().node_id };
+        let changed = self.change(change, deadline).await?;
+        Ok(Response::new(wire::RemoveResponse { changed }))
+    }
+
+    async fn upgrade(&self, request: Request<wire::UpgradeRequest>) -> Result<Response<wire::UpgradeResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let to = match request.into_inner().to {
+            0 => self.admin.status().await.map_err(to_status)?.highest_level,
+            to => FeatureLevel::new(to),
+        };
+        note_what(|| json!({ "feature_level": to.number() }));
+        let change = MemberChange::RaiseLevel { to };
+        let MemberChangeResult { changed, .. } =
+            self.admin.change_members(change, deadline).await.map_err(to_status)?;
+        Ok(Response::new(wire::UpgradeResponse { feature_level: to.number(), changed }))
+    }
+
+    async fn set_home_region(
+        &self,
+        request: Request<wire::SetHomeRegionRequest>,
+    ) -> Result<Response<wire::SetHomeRegionResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let region = match request.into_inner().region.as_str() {
+            "" => None,
+            name => Some(PlaceName::new(name).map_err(|error| to_status(error.into()))?),
+        };
+        note_what(|| json!({ "home_region": region.as_ref().map(ToString::to_string) }));
+        let changed = self.admin.set_home_region(region, deadline).await.map_err(to_status)?;
+        Ok(Response::new(wire::SetHomeRegionResponse { changed }))
+    }
+
+    async fn snapshot(&self, _: Request<wire::SnapshotRequest>) -> Result<Response<wire::SnapshotResponse>, Status> {
+        let taken = self.admin.snapshot().await.map_err(to_status)?;
+        note_answer(|| json!({ "snapshot": taken.snapshot.index(), "purged": taken.purged.index() }));
+        Ok(Response::new(wire::SnapshotResponse {
+            snapshot_index: taken.snapshot.index(),
+            purged_index: taken.purged.index(),
+        }))
+    }
+}
+
+/// The lineage for humans: 16 hexadecimal digits.
+pub(super) fn lineage_text(lineage: u64) -> String {
+    format!("{lineage:016x}")
+}
+
+fn place_text(place: Option<PlaceName>) -> String {
+    place.map(String::from).unwrap_or_default()
+}
+
+fn from_progress(progress: JoinProgress) -> wire::JoinProgress {
+    let stage = match progress.stage {
+        JoinStage::Admitted => wire::join_progress::Stage::Admitted,
+        JoinStage::CatchingUp => wire::join_progress::Stage::CatchingUp,
+        JoinStage::Voter => wire::join_progress::Stage::Voter,
+        JoinStage::Learner => wire::join_progress::Stage::Learner,
+    };
+    wire::JoinProgress {
+        stage: stage.into(),
+        node_id: progress.node_id,
+        applied_index: progress.applied.index(),
+        target_index: progress.target.index(),
+        leader_id: progress.leader_id.unwrap_or(0),
+        snapshot_bytes: progress.snapshot.map(|arrival| arrival.bytes),
+        snapshot_total_bytes: progress.snapshot.map(|arrival| arrival.total),
+        snapshot_from: progress.snapshot.map_or(0, |arrival| arrival.from),
+    }
+}
+
+fn from_state(state: NodeState) -> wire::status_response::State {
+    use wire::status_response::State;
+    match state {
+        NodeState::Waiting => State::Waiting,
+        NodeState::Learner => State::Learner,
+        NodeState::Follower => State::Follower,
+        NodeState::Candidate => State::Candidate,
+        NodeState::Leader => State::Leader,
+        NodeState::Faulted => State::Faulted,
+        NodeState::Removed => State::Removed,
+    }
+}
+
+fn from_member(member: MemberStatus) -> wire::Member {
+    wire::Member {
+        node_id: member.node_id,
+        client_address: member.client_address,
+        peer_address: member.peer_address,
+        voter: member.voter,
+        matched_index: member.matched.map(|matched| matched.index()),
+        region: place_text(member.locality.region),
+        zone: place_text(member.locality.zone),
+        round_trip_ms: member.round_trip.map(millis),
+    }
+}
+
+/// Decodes the report of another member. The member may have another version; an invalid report counts as a failure.
+fn from_report(said: MemberReport) -> wire::MemberReport {
+    let MemberReport { node_id, report } = said;
+    let read = report.and_then(|bytes| {
+        wire::StatusResponse::decode(bytes.as_slice()).map_err(|error| format!("it answered in another form: {error}"))
+    });
+    match read {
+        Ok(status) => wire::MemberReport { node_id, status: Some(status), failure: String::new() },
+        Err(failure) => wire::MemberReport { node_id, status: None, failure },
+    }
+}
+
+/// Encodes the report of this node, which others decode with [`from_report`].
+pub fn write_report(status: ClusterStatus) -> Vec<u8> {
+    from_status(status).encode_to_vec()
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn from_latency(Latency { calls, median, p99 }: Latency) -> wire::Latency {
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    wire::Latency { calls, median_us: micros(median), p99_us: micros(p99) }
+}
+
+fn from_sample(sample: Sample) -> wire::Sample {
+    wire::Sample {
+        minute_ms: sample.minute_ms,
+        checks: sample.checks.map(from_latency),
+        writes: sample.writes.map(from_latency),
+        cores: sample.cores,
+        memory_bytes: sample.memory_bytes,
+        disk_free_bytes: sample.disk.map_or(0, |disk| disk.free_bytes),
+        disk_total_bytes: sample.disk.map_or(0, |disk| disk.total_bytes),
+    }
+}
+
+fn from_status(status: ClusterStatus) -> wire::StatusResponse {
+    wire::StatusResponse {
+        state: from_state(status.state).into(),
+        node_id: status.node_id,
+        lineage: status.lineage.map(lineage_text).unwrap_or_default(),
+        term: status.term,
+        leader_id: status.leader_id.unwrap_or_default(),
+        last_log_index: status.last_log.index(),
+        committed_index: status.committed.index(),
+        applied_index: status.applied.index(),
+        snapshot_index: status.snapshot.index(),
+        purged_index: status.purged.index(),
+        oldest_index: status.oldest.index(),
+        state_hash: status.state_hash,
+        members: status.members.into_iter().map(from_member).collect(),
+        log_entries_appended: status.log_entries_appended,
+        log_fsyncs: status.log_fsyncs,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        state_age_ms: status.state_age.map(millis),
+        checks_answered: Some(status.work.checks),
+        writes_committed: Some(status.work.writes),
+        leader_changes: Some(status.work.leader_changes),
+        feature_level: status.feature_level.map(FeatureLevel::number).unwrap_or_default(),
+        highest_feature_level: status.highest_level.number(),
+        home_region: place_text(status.home_region),
+        confirmed_ms: status.confirmed.map(millis),
+        warning_codes: status.warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
+        warnings: status.warnings.into_iter().map(|warning| warning.text).collect(),
+        last_hour: status.last_hour.into_iter().map(from_sample).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Locality, Revision};
+    use quorate_runtime::telemetry::{DiskSpace, WarningKind};
+    use quorate_service::{Footprint, Work};
+
+    use super::*;
+
+    #[test]
+    fn every_field_of_a_status_has_its_place() {
+        let member = MemberStatus {
+            node_id: 2,
+            client_address: "c:1".to_owned(),
+            peer_address: "p:1".to_owned(),
+            voter: true,
+            matched: Some(Revision::new(14)),
+            round_trip: Some(Duration::from_millis(18)),
+            locality: Locality { region: PlaceName::new("north").ok(), zone: PlaceName::new("n-1").ok() },
+        };
+        let status = ClusterStatus {
+            state: NodeState::Leader,
+            node_id: 2,
+            lineage: Some(0xab),
+            term: 3,
+            leader_id: Some(4),
+            last_log: Revision::new(5),
+            committed: Revision::new(6),
+            applied: Revision::new(7),
+            oldest: Revision::new(12),
+            snapshot: Revision::new(8),
+            purged: Revision::new(9),
+            state_hash: "hash".to_owned(),
+            members: vec![member],
+            log_entries_appended: 10,
+            log_fsyncs: 11,
+            state_age: Some(Duration::from_millis(13)),
+            work: Work { checks: 15, writes: 16, leader_changes: 17 },
+            store: Footprint::default(),
+            feature_level: Some(FeatureLevel::new(2)),
+            highest_level: FeatureLevel::new(3),
+            home_region: PlaceName::new("south").ok(),
+            confirmed: Some(Duration::from_millis(19)),
+            warnings: vec![WarningKind::ClockWrong.says("look")],
+            last_hour: vec![Sample {
+                minute_ms: 20,
+                checks: Some(Latency { calls: 21, median: Duration::from_micros(22), p99: Duration::from_micros(23) }),
+                writes: None,
+                cores: 0.5,
+                memory_bytes: 24,
+                disk: Some(DiskSpace { free_bytes: 25, total_bytes: 26 }),
+            }],
+        };
+        let found = from_status(status);
+        let sample = wire::Sample {
+            minute_ms: 20,
+            checks: Some(wire::Latency { calls: 21, median_us: 22, p99_us: 23 }),
+            writes: None,
+            cores: 0.5,
+            memory_bytes: 24,
+            disk_free_bytes: 25,
+            disk_total_bytes: 26,
+        };
+        assert_eq!(found.last_hour, [sample]);
+        assert_eq!(found.warning_codes, ["CLOCK_WRONG"]);
+        assert_eq!(found.state(), wire::status_response::State::Leader);
+        assert_eq!((found.node_id, found.term, found.leader_id), (2, 3, 4));
+        assert_eq!((found.last_log_index, found.committed_index, found.applied_index), (5, 6, 7));
+        assert_eq!((found.snapshot_index, found.purged_index, found.oldest_index), (8, 9, 12));
+        assert_eq!((found.log_entries_appended, found.log_fsyncs), (10, 11));
+        assert_eq!((found.lineage.as_str(), found.state_hash.as_str()), ("00000000000000ab", "hash"));
+        assert_eq!((found.members[0].matched_index, found.members[0].round_trip_ms), (Some(14), Some(18)));
+        assert_eq!((found.confirmed_ms, found.warnings), (Some(19), vec!["look".to_owned()]));
+        assert_eq!((found.members[0].region.as_str(), found.members[0].zone.as_str()), ("north", "n-1"));
+        assert_eq!((found.feature_level, found.highest_feature_level, found.home_region.as_str()), (2, 3, "south"));
+        assert_eq!(found.version, env!("CARGO_PKG_VERSION"));
+        assert_eq!((found.state_age_ms, found.checks_answered), (Some(13), Some(15)));
+        assert_eq!((found.writes_committed, found.leader_changes), (Some(16), Some(17)));
+    }
+
+    #[test]
+    fn a_report_that_is_none_is_no_answer() {
+        let said = |report| from_report(MemberReport { node_id: 2, report });
+        let status = wire::StatusResponse { node_id: 2, ..wire::StatusResponse::default() };
+        assert_eq!(said(Ok(status.encode_to_vec())).status, Some(status));
+        for bad in [Ok(b"\xff\xff".to_vec()), Err("no reply".to_owned())] {
+            let found = said(bad);
+            assert!(found.status.is_none() && !found.failure.is_empty(), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Conversion between the messages of connectors and the use cases.
+
+use std::collections::BTreeSet;
+
+use prost_types::Timestamp;
+use quorate_convert::{from_timestamp, from_tuple, to_tuple};
+use quorate_core::model::{
+    Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceFindings, SourceName, TimestampMs, TypeName,
+    TypeRelation,
+};
+use quorate_service::{
+    Call, Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, Row,
+    RowChange, RowPage, RowState, RowUpdate, SourceBound, SourceCounts, SourceLeaseToken, SourceProgress, SweepAnswer,
+    SweepRequest,
+};
+use quorate_wire::quorate::v1 as wire;
+
+/// The default and maximum number of rows in one answer.
+const PAGE: usize = 1_000;
+const LARGEST_PAGE: usize = 10_000;
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorCode::InvalidArgument, message)
+}
+
+/// Converts the relations of a source in a store of this language.
+pub(super) fn to_relations(
+    language: Language,
+    relations: Vec<wire::SourceRelation>,
+) -> Result<BTreeSet<TypeRelation>, Error> {
+    let relation = |wire::SourceRelation { object_type, relation }: wire::SourceRelation| {
+        let object_type = TypeName::of(language, &object_type)?;
+        Ok(TypeRelation { object_type, relation: RelationName::of(language, &relation)? })
+    };
+    relations.into_iter().map(relation).collect()
+}
+
+pub(super) fn to_session(epoch: u64, holder: String) -> SourceLeaseToken {
+    SourceLeaseToken { epoch, holder }
+}
+
+pub(super) fn from_session(SourceLeaseToken { epoch, holder }: SourceLeaseToken) -> wire::SourceLost {
+    wire::SourceLost { epoch, holder }
+}
+
+/// Converts a time; `None` if it is before 1970.
+fn to_time(time: Timestamp) -> Option<TimestampMs> {
+    let millis = i128::from(time.seconds) * 1000 + i128::from(time.nanos / 1_000_000);
+    u64::try_from(millis).ok().map(TimestampMs)
+}
+
+pub(super) fn to_open(
+    language: Language,
+    source: SourceName,
+    request: wire::OpenSourceRequest,
+) -> Result<OpenRequest, Error> {
+    let wire::OpenSourceRequest { source: _, holder, mapping, lineage, relations, hold_ms, take_over } = request;
+    let relations = to_relations(language, relations)?;
+    Ok(OpenRequest { source, holder, mapping, lineage, relations, hold_ms: hold_ms.into(), take_over })
+}
+
+pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
+    use wire::open_source_response::Result as Answer;
+    let result = match opened {
+        OpenResult::Yes { epoch, position, phase, reasons, counts } => Answer::Opened(wire::SourceOpened {
+            epoch,
+            position,
+            phase: from_phase(phase).into(),
+            reasons: from_reasons(&reasons),
+            counts: Some(from_counts(counts)),
+        }),
+        OpenResult::HeldBy { holder, lapses_in } => {
+            let lapses_in_ms = u64::try_from(lapses_in.as_millis()).unwrap_or(u64::MAX);
+            Answer::Held(wire::SourceHeld { holder, lapses_in_ms })
+        }
+    };
+    wire::OpenSourceResponse { result: Some(result) }
+}
+
+fn from_phase(phase: Phase) -> wire::ReconcilePhase {
+    match phase {
+        Phase::Settled => wire::ReconcilePhase::None,
+        Phase::Due => wire::ReconcilePhase::Due,
+        Phase::Sending => wire::ReconcilePhase::Sending,
+        Phase::Sweeping => wire::ReconcilePhase::Sweeping,
+    }
+}
+
+fn from_reasons(reasons: &BTreeSet<ReconcileReason>) -> Vec<i32> {
+    let reason = |reason: &ReconcileReason| match reason {
+        ReconcileReason::New => wire::ReconcileReason::New.into(),
+        ReconcileReason::MappingChanged => wire::ReconcileReason::MappingChanged.into(),
+        ReconcileReason::SourceChanged => wire::ReconcileReason::SourceChanged.into(),
+        ReconcileReason::ClusterRestored => wire::ReconcileReason::ClusterRestored.into(),
+    };
+    reasons.iter().map(reason).collect()
+}
+
+fn from_counts(counts: SourceCounts) -> wire::SourceCounts {
+    wire::SourceCounts {
+        applied: counts.applied,
+        parked: counts.unaccepted + counts.waiting,
+        dead: counts.failed,
+        retries: counts.retried,
+        tombstones: counts.gone,
+    }
+}
+
+fn from_findings(findings: SourceFindings) -> wire::SourceFindings {
+    let SourceFindings { compared_at, compared_rows, differences, unconfirmed, incomplete } = findings;
+    wire::SourceFindings {
+        compared_at: (compared_at > 0).then(|| from_timestamp(TimestampMs(compared_at))),
+        compared_rows,
+        differences,
+        unconfirmed,
+        incomplete,
+    }
+}
+
+pub(super) fn from_source(ListedSource { name, state, is_held, zookie }: ListedSource) -> wire::Source {
+    let relation = |TypeRelation { object_type, relation }: &TypeRelation| wire::SourceRelation {
+        object_type: object_type.to_string(),
+        relation: relation.to_string(),
+    };
+    let relations = state.relations.iter().filter(|owned| !owned.leaving);
+    let findings = from_findings(state.findings());
+    wire::Source {
+        name: name.to_string(),
+        relations: relations.map(|owned| relation(&owned.relation)).collect(),
+        holder: state.session.holder,
+        mapping: state.mapping,
+        lineage: state.lineage,
+        epoch: state.session.epoch,
+        held_until: Some(from_timestamp(state.lapses_at)),
+        findings: Some(findings),
+        position: state.position,
+        progress: Some(wire::SourceProgress {
+            position: state.progress.position,
+            committed_at: state.progress.committed_at.map(from_timestamp),
+            behind: state.progress.behind,
+            trouble: state.progress.trouble,
+        }),
+        heard_at: Some(from_timestamp(state.heard_at)),
+        phase: from_phase(state.phase).into(),
+        reasons: from_reasons(&state.reasons),
+        counts: Some(from_counts(state.counts)),
+        zookie: zookie.encode(),
+        removing: state.removing.is_some(),
+        held: is_held,
+        confirmed: state.confirmed,
+    }
+}
+
+/// Converts rows to the change that is proposed. The services add the schema by which they judge them.
+pub(super) fn to_ingest(call: Call, source: SourceName, request: wire::IngestRequest) -> Result<Ingest, Error> {
+    let wire::IngestRequest { source: _, epoch, holder, from, to, changes, progress, complete_to, settled_below } =
+        request;
+    let progress = progress.map(|progress| SourceProgress {
+        position: progress.position,
+        committed_at: progress.committed_at.and_then(to_time),
+        behind: progress.behind,
+        trouble: progress.trouble,
+    });
+    let changes = changes.into_iter().map(|change| to_change(call.language, change)).collect::<Result<_, Error>>()?;
+    Ok(Ingest {
+        store: call.store,
+        source,
+        session: to_session(epoch, holder),
+        schema_revision: None,
+        from,
+        to,
+        changes,
+        progress,
+        complete_to,
+        settled_below,
+    })
+}
+
+/// Converts a change of a row. A malformed relationship is an error of its row only, and does not stop other rows.
+fn to_change(language: Language, change: wire::RowChange) -> Result<RowChange, Error> {
+    use wire::row_change::Change;
+    let row = RowName::new(&change.table, &change.key)?;
+    let state = match change.change {
+        Some(Change::Gives(wire::RowGives { relationships })) => {
+            let tuples = relationships.into_iter().map(|relationship| to_tuple(language, Some(relationship)));
+            match tuples.collect::<Result<Vec<_>, Error>>() {
+                Ok(tuples) => RowUpdate::Gives(tuples),
+                Err(error) => RowUpdate::Fails { reason: error.message },
+            }
+        }
+        Some(Change::Gone(wire::RowGone {})) => RowUpdate::Gone,
+        Some(Change::Waits(wire::RowWaits { reason })) => RowUpdate::Waits { reason },
+        Some(Change::Fails(wire::RowFails { reason })) => RowUpdate::Fails { reason },
+        None => return Err(invalid(format!("the change of the row {row} is empty; set one of its fields"))),
+    };
+    let version = RowVersion { number: change.version, part: change.part };
+    Ok(RowChange { row, version, state, content: change.content })
+}
+
+pub(super) fn from_ingested(ingested: IngestResult) -> wire::IngestResponse {
+    use wire::ingest_response::Result as Answer;
+    let result = match ingested {
+        IngestResult::Stored { zookie, repeated, outdated, counts } => {
+            let counts = Some(from_counts(counts));
+            Answer::Stored(wire::IngestStored { zookie: zookie.encode(), repeated, outdated, counts })
+        }
+        IngestResult::Elsewhere(position) => Answer::Elsewhere(wire::IngestElsewhere { position }),
+        IngestResult::Lost(session) => Answer::Lost(from_session(session)),
+        IngestResult::Full { what, limit } => Answer::Pause(from_full(what, limit)),
+        IngestResult::ReconcileDue(reasons) => {
+            Answer::Reconcile(wire::ReconcileDue { reasons: from_reasons(&reasons) })
+        }
+    };
+    wire::IngestResponse { result: Some(result) }
+}
+
+fn from_full(what: SourceBound, limit: u64) -> wire::IngestPause {
+    let (what, message) = match what {
+        SourceBound::Parked => (
+            "parked",
+            format!("{limit} rows wait for the schema or for other rows; list them, and add what is missing"),
+        ),
+        SourceBound::Dead => {
+            ("dead", format!("{limit} rows failed; list them, correct the mapping or the rows, and retry them"))
+        }
+        SourceBound::Tombstones => (
+            "tombstones",
+            format!(
+                "{limit} deleted rows are remembered, since the source may repeat older changes of them; if one transaction \
+                 deleted so many, have the connector read all rows again"
+            ),
+        ),
+    };
+    wire::IngestPause { what: what.to_owned(), limit, message }
+}
+
+pub(super) fn to_sweep(source: SourceName, request: wire::SweepRequest) -> SweepRequest {
+    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor } = request;
+    SweepRequest { source, session: to_session(epoch, holder), version, share, confirmed, cursor }
+}
+
+pub(super) fn from_sweep(answer: SweepAnswer) -> wire::SweepResponse {
+    use wire::sweep_response::Result as Answer;
+    let result = match answer {
+        SweepAnswer::Swept(swept) => Answer::Swept(wire::Swept {
+            done: swept.done,
+            cursor: swept.cursor,
+            removed_rows: swept.rows,
+            removed_relationships: swept.relationships,
+            zookie: swept.zookie.encode(),
+        }),
+        SweepAnswer::Lost(session) => Answer::Lost(from_session(session)),
+        SweepAnswer::Asks(asks) => Answer::Asks(wire::SweepAsks {
+            rows: asks.rows,
+            of_rows: asks.of_rows,
+            relationships: asks.relationships,
+            of_relationships: asks.of_relationships,
+            examples: asks.examples,
+        }),
+    };
+    wire::SweepResponse { result: Some(result) }
+}
+
+pub(super) fn to_read(source: SourceName, request: wire::ReadSourceRowsRequest) -> Result<ReadRows, Error> {
+    let wire::ReadSourceRowsRequest { source: _, only_unapplied, table, keys, cursor, limit } = request;
+    let limit = if limit == 0 { PAGE } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+    if limit > LARGEST_PAGE {
+        return Err(invalid(format!("limit is {limit}; use at most {LARGEST_PAGE}")));
+    }
+    let named = keys.iter().map(|key| RowName::new(&table, key)).collect::<Result<Vec<_>, Error>>()?;
+    let after = match cursor.as_slice() {
+        [] => None,
+        cursor => {
+            let after = std::str::from_utf8(cursor).ok().and_then(RowName::kept);
+            const MESSAGE: &str = "the cursor is not one of a list of rows; use the one from the last answer";
+            Some(after.ok_or_else(|| Error::new(ErrorCode::InvalidCursor, MESSAGE))?)
+        }
+    };
+    let table = if table.is_empty() { None } else { Some(table) };
+    Ok(ReadRows { source, only_unapplied, table, named, after, limit })
+}
+
+pub(super) fn from_page(RowPage { rows, more, position }: RowPage) -> wire::ReadSourceRowsResponse {
+    let last = rows.last().filter(|_| more).map(|(name, _)| name.as_str().as_bytes().to_vec());
+    let rows = rows.into_iter().map(from_row).collect();
+    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position }
+}
+
+fn from_row((name, Row { round: _, version, state, content }): (RowName, Row)) -> wire::SourceRow {
+    let (shown, tuples, why) = match state {
+        RowState::Applied(tuples) => (wire::RowState::Applied, tuples, None),
+        RowState::Unaccepted { tuples, reason, since } => {
+            (wire::RowState::ParkedForSchema, tuples, Some((reason, since)))
+        }
+        RowState::Waits { reason, since } => (wire::RowState::Parked, Vec::new(), Some((reason, since))),
+        RowState::Failed { reason, since } => (wire::RowState::Dead, Vec::new(), Some((reason, since))),
+        RowState::Retried { reason, since } => (wire::RowState::Retry, Vec::new(), Some((reason, since))),
+        RowState::Gone { since } => (wire::RowState::Unspecified, Vec::new(), Some((String::new(), since))),
+    };
+    let (reason, since) = why.map_or((String::new(), None), |(reason, since)| (reason, Some(from_timestamp(since))));
+    wire::SourceRow {
+        table: name.table().to_owned(),
+        key: name.key().to_owned(),
+        version: version.number,
+        part: version.part,
+        state: shown.into(),
+        reason,
+        since,
+        relationships: tuples.iter().map(from_tuple).collect(),
+        content,
+    }
+}

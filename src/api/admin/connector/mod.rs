@@ -1,0 +1,231 @@
+//! `quorate.v1.ConnectorService`.
+//!
+//! Invariant: with the calls for connectors, a key that is bound to sources can access no others. One that is bound to
+//! types can access only sources whose relations are all of these types.
+
+mod convert;
+
+use std::sync::Arc;
+
+use quorate_core::model::{Error, ErrorCode, SourceName, TypeName};
+use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_service::{Call, ListedSource, RowUpdate, Services, SweepAnswer, WaitForSource};
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::connector_service_server::ConnectorService;
+use serde_json::json;
+use tonic::{Request, Response, Status};
+
+use crate::authzed::call;
+use crate::key_binding::binding;
+use crate::methods::CallInfo;
+use crate::to_status;
+
+/// Serves the calls for sources.
+pub(crate) struct Connectors {
+    services: Arc<Services>,
+}
+
+impl Connectors {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+
+    /// The call of a request and the source that it names, if its key may access that source.
+    async fn reach<T: Sync>(&self, request: &Request<T>, name: &str) -> Result<(Call, SourceName), Status> {
+        let source = named(request, name)?;
+        let (binding, call) = (binding(request), call(&self.services, request).await?);
+        if binding.types().is_some() {
+            match self.services.list_sources(call, Some(source.clone())).await {
+                Ok(found) => binding.require_all(found.iter().flat_map(owned_types)).map_err(to_status)?,
+                // The call itself creates it, or fails.
+                Err(error) if error.code == ErrorCode::UnknownSource => {}
+                Err(error) => return Err(to_status(error)),
+            }
+        }
+        Ok((call, source))
+    }
+}
+
+/// The types of the relations that a source owns.
+fn owned_types(source: &ListedSource) -> impl Iterator<Item = &TypeName> {
+    source.state.relations.iter().map(|owned| &owned.relation.object_type)
+}
+
+/// The source that a request names, unless its key is bound to other sources.
+fn named<T>(request: &Request<T>, name: &str) -> Result<SourceName, Status> {
+    let source = SourceName::new(name).map_err(|error| to_status(error.into()))?;
+    let bound = request.extensions().get::<CallInfo>().and_then(|called| called.sources.as_deref());
+    if bound.is_some_and(|bound| !bound.contains(&source)) {
+        let message = format!("the key is not bound to the source {source}");
+        return Err(to_status(Error::new(ErrorCode::ScopeMissing, message)));
+    }
+    Ok(source)
+}
+
+#[tonic::async_trait]
+impl ConnectorService for Connectors {
+    async fn register_source(
+        &self,
+        request: Request<wire::RegisterSourceRequest>,
+    ) -> Result<Response<wire::RegisterSourceResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let binding = binding(&request);
+        let relations = convert::to_relations(call.language, request.into_inner().relations).map_err(to_status)?;
+        note_what(|| {
+            let relations: Vec<String> = relations.iter().map(ToString::to_string).collect();
+            json!({ "source": source.as_str(), "relations": relations })
+        });
+        binding.require_all(relations.iter().map(|relation| &relation.object_type)).map_err(to_status)?;
+        let done = self.services.register_source(call, source, relations).await.map_err(to_status)?;
+        Ok(Response::new(wire::RegisterSourceResponse { created: done.created, changed: done.changed }))
+    }
+
+    async fn remove_source(
+        &self,
+        request: Request<wire::RemoveSourceRequest>,
+    ) -> Result<Response<wire::RemoveSourceResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let keep = request.into_inner().keep_relationships;
+        note_what(|| json!({ "source": source.as_str(), "keep_relationships": keep }));
+        let removed = self.services.remove_source(call, source, keep).await.map_err(to_status)?;
+        note_answer(|| json!({ "rows": removed.rows, "done": removed.done }));
+        let (done, removed_rows, zookie) = (removed.done, removed.rows, removed.zookie.encode());
+        Ok(Response::new(wire::RemoveSourceResponse { done, removed_rows, zookie }))
+    }
+
+    async fn list_sources(
+        &self,
+        request: Request<wire::ListSourcesRequest>,
+    ) -> Result<Response<wire::ListSourcesResponse>, Status> {
+        let only = match request.get_ref().source.as_str() {
+            "" => None,
+            name => Some(SourceName::new(name).map_err(|error| to_status(error.into()))?),
+        };
+        let call = call(&self.services, &request).await?;
+        let (binding, is_named) = (binding(&request), only.is_some());
+        let mut sources = self.services.list_sources(call, only).await.map_err(to_status)?;
+        if is_named {
+            binding.require_all(sources.iter().flat_map(owned_types)).map_err(to_status)?;
+        }
+        // What a source reports can name its rows.
+        sources.retain(|source| owned_types(source).all(|owned| binding.covers(owned.as_str())));
+        let sources = sources.into_iter().map(convert::from_source).collect();
+        Ok(Response::new(wire::ListSourcesResponse { sources }))
+    }
+
+    async fn wait_for_source(
+        &self,
+        request: Request<wire::WaitForSourceRequest>,
+    ) -> Result<Response<wire::WaitForSourceResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let wire::WaitForSourceRequest { source, version, position_only } = request.into_inner();
+        let source = SourceName::new(&source).map_err(|error| to_status(error.into()))?;
+        let wait = WaitForSource { source, version, position_only };
+        let zookie = self.services.wait_for_source(call, wait).await.map_err(to_status)?;
+        Ok(Response::new(wire::WaitForSourceResponse { zookie: zookie.encode() }))
+    }
+
+    async fn open_source(
+        &self,
+        request: Request<wire::OpenSourceRequest>,
+    ) -> Result<Response<wire::OpenSourceResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let open = convert::to_open(call.language, source, request.into_inner()).map_err(to_status)?;
+        note_what(|| json!({ "source": open.source.as_str(), "holder": open.holder, "take_over": open.take_over }));
+        let opened = self.services.open_source(call, open).await.map_err(to_status)?;
+        Ok(Response::new(convert::from_opened(opened)))
+    }
+
+    async fn release_source(
+        &self,
+        request: Request<wire::ReleaseSourceRequest>,
+    ) -> Result<Response<wire::ReleaseSourceResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let wire::ReleaseSourceRequest { source: _, epoch, holder } = request.into_inner();
+        note_what(|| json!({ "source": source.as_str(), "holder": holder }));
+        let session = convert::to_session(epoch, holder);
+        let released = self.services.release_source(call, source, session).await.map_err(to_status)?;
+        Ok(Response::new(wire::ReleaseSourceResponse { released }))
+    }
+
+    async fn ingest(&self, request: Request<wire::IngestRequest>) -> Result<Response<wire::IngestResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let binding = binding(&request);
+        let ingest = convert::to_ingest(call, source, request.into_inner()).map_err(to_status)?;
+        note_what(|| json!({ "source": ingest.source.as_str(), "rows": ingest.changes.len() }));
+        // The source may have got further relations since it was looked up.
+        let given = ingest.changes.iter().flat_map(|change| match &change.state {
+            RowUpdate::Gives(tuples) | RowUpdate::Unaccepted { tuples, .. } => tuples.as_slice(),
+            RowUpdate::Gone | RowUpdate::Waits { .. } | RowUpdate::Fails { .. } => &[],
+        });
+        binding.require_all(given.map(|tuple| &tuple.key.resource.object_type)).map_err(to_status)?;
+        let ingested = self.services.ingest(call, ingest).await.map_err(to_status)?;
+        Ok(Response::new(convert::from_ingested(ingested)))
+    }
+
+    async fn begin_reconcile(
+        &self,
+        request: Request<wire::BeginReconcileRequest>,
+    ) -> Result<Response<wire::BeginReconcileResponse>, Status> {
+        use wire::begin_reconcile_response::Result as Answer;
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let wire::BeginReconcileRequest { source: _, epoch, holder, position } = request.into_inner();
+        note_what(|| json!({ "source": source.as_str(), "holder": holder }));
+        let session = convert::to_session(epoch, holder);
+        let begun = self.services.begin_reconcile(call, source, session, position).await.map_err(to_status)?;
+        let result = match begun {
+            Ok(rows) => Answer::Begun(wire::ReconcileBegun { rows }),
+            Err(session) => Answer::Lost(convert::from_session(session)),
+        };
+        Ok(Response::new(wire::BeginReconcileResponse { result: Some(result) }))
+    }
+
+    async fn sweep(&self, request: Request<wire::SweepRequest>) -> Result<Response<wire::SweepResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let sweep = convert::to_sweep(source, request.into_inner());
+        note_what(|| json!({ "source": sweep.source.as_str(), "share": sweep.share, "confirmed": sweep.confirmed }));
+        let answer = self.services.sweep(call, sweep).await.map_err(to_status)?;
+        if let SweepAnswer::Swept(swept) = &answer {
+            note_answer(|| json!({ "rows": swept.rows, "relationships": swept.relationships, "done": swept.done }));
+        }
+        Ok(Response::new(convert::from_sweep(answer)))
+    }
+
+    async fn confirm_sweep(
+        &self,
+        request: Request<wire::ConfirmSweepRequest>,
+    ) -> Result<Response<wire::ConfirmSweepResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        note_what(|| json!({ "source": source.as_str() }));
+        let confirmed = self.services.confirm_sweep(call, source).await.map_err(to_status)?;
+        Ok(Response::new(wire::ConfirmSweepResponse { confirmed }))
+    }
+
+    async fn read_source_rows(
+        &self,
+        request: Request<wire::ReadSourceRowsRequest>,
+    ) -> Result<Response<wire::ReadSourceRowsResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let read = convert::to_read(source, request.into_inner()).map_err(to_status)?;
+        let page = self.services.read_source_rows(call, read).await.map_err(to_status)?;
+        Ok(Response::new(convert::from_page(page)))
+    }
+
+    async fn retry_rows(
+        &self,
+        request: Request<wire::RetryRowsRequest>,
+    ) -> Result<Response<wire::RetryRowsResponse>, Status> {
+        const TABLE: &str = "a row's key needs its table; name the table, too";
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let wire::RetryRowsRequest { source: _, table, key } = request.into_inner();
+        if table.is_empty() && !key.is_empty() {
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, TABLE)));
+        }
+        note_what(|| json!({ "source": source.as_str(), "table": table }));
+        let given = |text: String| if text.is_empty() { None } else { Some(text) };
+        let retried = self.services.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;
+        note_answer(|| json!({ "applied": retried.applied, "handed_back": retried.handed_back }));
+        let (applied, handed_back) = (retried.applied, retried.handed_back);
+        Ok(Response::new(wire::RetryRowsResponse { applied, handed_back }))
+    }
+}

@@ -1,0 +1,329 @@
+//! `quorate.v1.EdgeService`.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use http::Extensions;
+use quorate_convert::{Zookie, from_suspension_update, from_tuple, to_questions};
+use quorate_core::model::{
+    EnforcementMode, EnforcementModes, Error, ErrorCode, PointName, Revision, RolloutBy, RolloutShare,
+    TypeEnforcementMode, TypeName,
+};
+use quorate_runtime::request_attributes::note_what;
+use quorate_service::{
+    Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, PointStatus, Services,
+};
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::edge_service_server::EdgeService;
+use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_response::Message;
+use serde_json::json;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::consistency::from_floor;
+use crate::authzed::{call, from_update};
+use crate::headers::awaits;
+use crate::key_binding::binding;
+use crate::methods::CallInfo;
+use crate::to_status;
+
+/// The maximum number of missing points named in one answer.
+const NAMES: usize = 100;
+
+/// Serves enforcement points, and clients that wait for them.
+pub(crate) struct Edge {
+    services: Arc<Services>,
+}
+
+impl Edge {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl EdgeService for Edge {
+    type FollowStream = BoxStream<'static, Result<wire::FollowResponse, Status>>;
+
+    async fn follow(
+        &self,
+        request: Request<Streaming<wire::FollowRequest>>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        const FIRST: &str = "the first message of an enforcement point must be its scope";
+        let call = call(&self.services, &request).await?;
+        let (bounds, keeps_to_scope) = (bounds(request.extensions()), keeps_to_scope(request.metadata())?);
+        let mut words = request.into_inner();
+        let Some(Word::Scope(scope)) = words.message().await?.and_then(|first| first.message) else {
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
+        };
+        let questions = to_questions(call.language, scope.questions).map_err(to_status)?;
+        let held = scope.held.map(|held| PointPosition { lineage: held.lineage, index: Revision::new(held.index) });
+        let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions: scope.knows_suspensions };
+        // A point that disconnects in the middle has made no error.
+        let words = words.take_while(|word| std::future::ready(word.is_ok()));
+        let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_word).boxed();
+        let events = self.services.follow(call, follow, words).await.map_err(to_status)?;
+        let responses = ReceiverStream::new(events).map(|event| event.map(from_event).map_err(to_status));
+        Ok(Response::new(responses.boxed()))
+    }
+
+    async fn list_points(
+        &self,
+        request: Request<wire::ListPointsRequest>,
+    ) -> Result<Response<wire::ListPointsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let list = self.services.list_points(call).await.map_err(to_status)?;
+        let points = list.points.into_iter().map(from_status).collect();
+        let modes = from_modes(&list.modes).modes;
+        Ok(Response::new(wire::ListPointsResponse { points, index: list.index.index(), modes }))
+    }
+
+    async fn set_point_mode(
+        &self,
+        request: Request<wire::SetPointModeRequest>,
+    ) -> Result<Response<wire::SetPointModeResponse>, Status> {
+        let (call, awaits) = (call(&self.services, &request).await?, awaits(request.metadata())?);
+        let (binding, request) = (binding(&request), request.into_inner());
+        let resource_type = TypeName::of(call.language, &request.resource_type);
+        let resource_type = resource_type.map_err(|error| to_status(error.into()))?;
+        let setting = to_setting(request.mode(), request.share).map_err(to_status)?;
+        note_what(|| {
+            let mode = setting.map_or_else(|| "default".to_owned(), |it| format!("{} for {}", it.mode, it.share));
+            json!({ "type": resource_type.as_str(), "mode": mode })
+        });
+        binding.require(&resource_type).map_err(to_status)?;
+        let zookie = self.services.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
+        let response = Response::new(wire::SetPointModeResponse { zookie: zookie.encode() });
+        Ok(awaits.answer(&self.services, call, zookie, response).await)
+    }
+
+    async fn remove_point(
+        &self,
+        request: Request<wire::RemovePointRequest>,
+    ) -> Result<Response<wire::RemovePointResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let instance = request.into_inner().instance;
+        note_what(|| json!({ "point": format!("{instance:016x}") }));
+        self.services.remove_point(call, instance).await.map_err(to_status)?;
+        Ok(Response::new(wire::RemovePointResponse {}))
+    }
+
+    async fn wait_enforced(
+        &self,
+        request: Request<wire::WaitEnforcedRequest>,
+    ) -> Result<Response<wire::WaitEnforcedResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let zookie = Zookie::decode(&request.into_inner().zookie).map_err(|error| to_status(error.into()))?;
+        let found = self.services.enforced(call, zookie).await.map_err(to_status)?;
+        Ok(Response::new(wire::WaitEnforcedResponse {
+            enforced: found.enforced,
+            missing_count: u32::try_from(found.missing.len()).unwrap_or(u32::MAX),
+            missing: found.missing.iter().take(NAMES).map(ToString::to_string).collect(),
+            unawaited_count: u32::try_from(found.unawaited.len()).unwrap_or(u32::MAX),
+            unawaited: found.unawaited.iter().take(NAMES).map(ToString::to_string).collect(),
+            missing_nodes: found.missing_nodes,
+        }))
+    }
+
+    async fn digest_scope(
+        &self,
+        request: Request<wire::DigestScopeRequest>,
+    ) -> Result<Response<wire::DigestScopeResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let bounds = bounds(request.extensions());
+        let wire::DigestScopeRequest { questions, index } = request.into_inner();
+        let questions = to_questions(call.language, questions).map_err(to_status)?;
+        let digest = self.services.digest_scope(call, questions, Revision::new(index), &bounds).await;
+        let digest = digest.map_err(to_status)?;
+        let (sum, relationships) = (digest.to_bytes().to_vec(), digest.relationships());
+        Ok(Response::new(wire::DigestScopeResponse { digest: sum, relationships }))
+    }
+}
+
+/// The bounds that a request's key sets for its enforcement points.
+fn bounds(extensions: &Extensions) -> PointLimits {
+    let called = extensions.get::<CallInfo>();
+    let of_key = called.and_then(|called| called.points.as_deref()).cloned().unwrap_or_default();
+    let key = called.and_then(|called| called.key.clone()).unwrap_or_default();
+    PointLimits { key, types: of_key.types, most: of_key.most }
+}
+
+/// Whether a point declares with its stream that it keeps to its scope.
+fn keeps_to_scope(metadata: &MetadataMap) -> Result<bool, Status> {
+    const MESSAGE: &str = "quorate-keeps-to-scope has one value: true";
+    match metadata.get("quorate-keeps-to-scope").map(|value| value.as_bytes()) {
+        None => Ok(false),
+        Some(b"true") => Ok(true),
+        Some(_) => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
+    }
+}
+
+fn to_setting(mode: wire::PointMode, share: u32) -> Result<Option<TypeEnforcementMode>, Error> {
+    let mode = match mode {
+        wire::PointMode::Unspecified => return Ok(None),
+        wire::PointMode::Off => EnforcementMode::Off,
+        wire::PointMode::Shadow => EnforcementMode::Shadow,
+        wire::PointMode::Enforce => EnforcementMode::Enforce,
+    };
+    let share = RolloutShare::new(share).ok_or_else(|| {
+        let message = format!("the share is {share} hundredths of a percent, but the limit is 10000");
+        Error::new(ErrorCode::InvalidArgument, message)
+    })?;
+    Ok(Some(TypeEnforcementMode { mode, share }))
+}
+
+fn from_modes(modes: &EnforcementModes) -> wire::PointModes {
+    let mode = |(resource_type, setting): (&TypeName, &TypeEnforcementMode)| {
+        let mode = match setting.mode {
+            EnforcementMode::Off => wire::PointMode::Off,
+            EnforcementMode::Shadow => wire::PointMode::Shadow,
+            EnforcementMode::Enforce => wire::PointMode::Enforce,
+        };
+        let share = setting.share.hundredths().into();
+        wire::TypeMode { resource_type: resource_type.to_string(), mode: mode.into(), share }
+    };
+    wire::PointModes { index: modes.since.index(), modes: modes.by_type.iter().map(mode).collect() }
+}
+
+fn to_word(request: wire::FollowRequest) -> Result<PointMessage, Error> {
+    const SECOND: &str = "an enforcement point can send its scope only once; start a new stream to change it";
+    const EMPTY: &str = "a message of the enforcement point is empty, or from a newer version";
+    match request.message {
+        Some(Word::Register(point)) => Ok(PointMessage::Register(NewPoint {
+            instance: point.instance,
+            name: PointName::new(&point.name)?,
+            version: point.version,
+            successor_of: NonZeroU64::new(point.successor_of).map(NonZeroU64::get),
+            max_staleness: NonZeroU64::new(point.max_staleness_ms).map(|age| Duration::from_millis(age.get())),
+        })),
+        Some(Word::Renew(renew)) => Ok(PointMessage::Renew { number: renew.number, confirmed: renew.confirmed }),
+        Some(Word::Confirm(confirm)) => Ok(PointMessage::Confirm(confirm.confirmed)),
+        Some(Word::Leave(wire::LeavePoints {})) => Ok(PointMessage::Leave),
+        Some(Word::Scope(_)) => Err(Error::new(ErrorCode::InvalidArgument, SECOND)),
+        None => Err(Error::new(ErrorCode::InvalidArgument, EMPTY)),
+    }
+}
+
+fn from_event(event: PointEvent) -> wire::FollowResponse {
+    let message = match event {
+        PointEvent::Following { lineage, store, continues } => {
+            Message::Following(wire::Following { lineage, store: store.get(), continues })
+        }
+        PointEvent::Schema(schema) => Message::Schema(from_schema(schema)),
+        PointEvent::Relationships(rows) => Message::Relationships(wire::FollowedRelationships {
+            relationships: rows.iter().map(|row| from_tuple(&row.tuple)).collect(),
+            written_at: rows.iter().map(|row| row.written_at.index()).collect(),
+        }),
+        PointEvent::Loaded { index, time } => Message::Loaded(wire::Loaded { index: index.index(), time_ms: time.0 }),
+        PointEvent::Changes { index, updates } => {
+            let updates = updates.iter().map(from_update).collect();
+            Message::Changes(wire::FollowedChanges { index: index.index(), updates })
+        }
+        PointEvent::Progress { index, time } => {
+            Message::Progress(wire::Progress { index: index.index(), time_ms: time.0 })
+        }
+        PointEvent::Registered { instance, at, lease, max_staleness } => {
+            let lease_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
+            let max_staleness_ms = max_staleness.map_or(0, millis);
+            Message::Registered(wire::Registered { instance, registered_at: at.index(), lease_ms, max_staleness_ms })
+        }
+        PointEvent::Granted { number, fresh } => {
+            let (fresh_index, age_ms) = fresh.map_or((0, 0), |(index, age)| (index.index(), millis(age) + 1));
+            Message::Granted(wire::LeaseGranted { number, lease_ms: 0, fresh_index, age_ms })
+        }
+        PointEvent::Modes(modes) => Message::Modes(from_modes(&modes)),
+        PointEvent::Floors(floors) => Message::Floors(wire::PointFloors {
+            index: floors.version.index(),
+            floors: floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).collect(),
+        }),
+        PointEvent::Suspensions(update) => Message::Suspensions(from_suspension_update(&update)),
+        PointEvent::Fenced { reason } => Message::Fenced(wire::Fenced { reason, discard: false }),
+    };
+    wire::FollowResponse { message: Some(message) }
+}
+
+/// Converts a duration to milliseconds, rounded down.
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX - 1)
+}
+
+fn from_schema(schema: FollowedSchema) -> wire::FollowedSchema {
+    let rollout = schema.rollout.map(|(rollout, text)| wire::FollowedRollout {
+        version: rollout.version.to_string(),
+        by_resource: rollout.by == RolloutBy::Resource,
+        share: rollout.share.hundredths().into(),
+        started_at: rollout.started_at.index(),
+        schema: text.as_ref().to_owned(),
+    });
+    let relations = schema.relations.into_iter().map(|(resource_type, relation)| wire::FollowedRelation {
+        resource_type: resource_type.to_string(),
+        relation: relation.to_string(),
+    });
+    wire::FollowedSchema {
+        index: schema.index.index(),
+        written_at: schema.written_at.index(),
+        schema: schema.text.as_ref().to_owned(),
+        language: schema.language.name().to_owned(),
+        rollout,
+        reloads: schema.reloads,
+        relations: relations.collect(),
+    }
+}
+
+fn from_status(point: PointStatus) -> wire::PointStatus {
+    let question = |text: String| {
+        let (resource_type, permission) = text.split_once('#').unwrap_or((&text, ""));
+        wire::PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() }
+    };
+    wire::PointStatus {
+        name: point.name.to_string(),
+        instance: point.instance,
+        version: point.version,
+        questions: point.questions.into_iter().map(question).collect(),
+        registered_at: point.registered_at.index(),
+        confirmed: point.state.confirmed,
+        lease_left_ms: u32::try_from(point.state.lease_left.as_millis()).unwrap_or(u32::MAX),
+        fenced: point.fenced,
+        max_staleness_ms: point.max_staleness.map_or(0, millis),
+        node: point.state.node,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Language, StoreName};
+    use quorate_service::FeatureLevel;
+    use quorate_service::testing::{self, TestNode};
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_mode_is_for_a_type_as_the_language_of_its_store_has_it() {
+        let (node, services) = TestNode::start();
+        node.raise(FeatureLevel::LANGUAGES);
+        let name = StoreName::new("wiki").expect("valid");
+        services.create_store(testing::call(), name, Language::Openfga).await.expect("a new name");
+        let edge = Edge::new(services);
+        for (store, resource_type, expected) in [
+            ("default", "document", Ok(())),
+            ("default", "Document", Err(Code::InvalidArgument)),
+            ("wiki", "Document", Ok(())),
+            ("wiki", "a b", Err(Code::InvalidArgument)),
+        ] {
+            let mut request = Request::new(wire::SetPointModeRequest {
+                resource_type: resource_type.to_owned(),
+                mode: wire::PointMode::Shadow.into(),
+                share: 10_000,
+            });
+            request.metadata_mut().insert("quorate-store", store.parse().expect("plain text"));
+            let set = edge.set_point_mode(request).await;
+            assert_eq!(set.map(drop).map_err(|status| status.code()), expected, "{resource_type} in {store}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! `quorate.v1.HistoryService`: who wrote relationships, and taking a write back.
+
+use std::sync::Arc;
+
+use quorate_convert::{from_timestamp, from_tuple};
+use quorate_core::model::{Author, Error, ErrorCode, Tuple, WriteRecord};
+use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_service::{LoggedTuple, ReadLog, Services, TupleLog, Undo, UndoAnswer, UndoResult};
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::history_service_server::HistoryService;
+use serde_json::json;
+use tonic::{Request, Response, Status};
+
+use crate::audit::summary;
+use crate::authzed::{call, to_consistency, to_filter};
+use crate::headers::{awaits, respond};
+use crate::history_metadata::parse_operation;
+use crate::key_binding::binding;
+use crate::to_status;
+
+/// Serves the history of relationships.
+pub(crate) struct History {
+    services: Arc<Services>,
+}
+
+impl History {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl HistoryService for History {
+    async fn read_relationship_log(
+        &self,
+        request: Request<wire::ReadRelationshipLogRequest>,
+    ) -> Result<Response<wire::ReadRelationshipLogResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let wire::ReadRelationshipLogRequest { consistency, filter, cursor } = request.into_inner();
+        let read = ReadLog {
+            consistency: to_consistency(consistency).map_err(to_status)?,
+            filter: to_filter(call.language, filter).map_err(to_status)?,
+            cursor: Some(cursor).filter(|cursor| !cursor.is_empty()),
+        };
+        note_what(|| summary::read(&read.filter));
+        binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
+        let TupleLog { tuples, cursor, zookie, raised } =
+            self.services.read_log(call, read).await.map_err(to_status)?;
+        let (relationships, cursor) = (tuples.into_iter().map(from_logged).collect(), cursor.unwrap_or_default());
+        Ok(respond(
+            wire::ReadRelationshipLogResponse { relationships, cursor, zookie: zookie.encode() },
+            raised.as_ref(),
+        ))
+    }
+
+    async fn undo_relationships(
+        &self,
+        request: Request<wire::UndoRelationshipsRequest>,
+    ) -> Result<Response<wire::UndoRelationshipsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let awaits = awaits(request.metadata())?;
+        let undo = to_undo(request.into_inner()).map_err(to_status)?;
+        note_what(|| json!({ "undo": undo.zookie, "dry_run": undo.dry_run }));
+        let UndoAnswer { tuples, write, cursor, zookie } = self.services.undo(call, undo).await.map_err(to_status)?;
+        note_answer(|| changes(&tuples));
+        let (index, record) = write.unwrap_or_default();
+        let answer = wire::UndoRelationshipsResponse {
+            relationships: tuples.into_iter().map(from_undone).collect(),
+            index: index.index(),
+            write: record.map(from_record),
+            cursor: cursor.unwrap_or_default(),
+            zookie: zookie.encode(),
+        };
+        Ok(awaits.answer(&self.services, call, zookie, Response::new(answer)).await)
+    }
+}
+
+/// What an undo changes, for the audit log.
+fn changes(tuples: &[(Tuple, UndoResult)]) -> serde_json::Value {
+    let mut seen = summary::TruncatedList::default();
+    for (tuple, result) in tuples {
+        if matches!(result, UndoResult::Restored | UndoResult::Deleted) {
+            let kind = if *result == UndoResult::Restored { "touch" } else { "delete" };
+            seen.add(|| format!("{kind} {}", summary::tuple(tuple)));
+        }
+    }
+    seen.to_value("updates")
+}
+
+fn to_undo(request: wire::UndoRelationshipsRequest) -> Result<Undo, Error> {
+    let wire::UndoRelationshipsRequest { zookie, operation, since, dry_run, cursor } = request;
+    if operation.is_empty() != since.is_empty() {
+        return Err(Error::new(ErrorCode::InvalidArgument, "`operation` and `since` go together; give both, or none"));
+    }
+    let operation = if operation.is_empty() { None } else { Some((parse_operation(&operation)?, since)) };
+    Ok(Undo { zookie, operation, dry_run, cursor: Some(cursor).filter(|cursor| !cursor.is_empty()) })
+}
+
+/// Converts the record of a write to its message.
+pub(super) fn from_record(WriteRecord { time, author }: WriteRecord) -> wire::WriteRecord {
+    let Author { key, reason, operation } = author;
+    let operation = if operation == 0 { String::new() } else { format!("{operation:016x}") };
+    wire::WriteRecord { time: Some(from_timestamp(time)), key, reason, operation }
+}
+
+fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wire::LoggedRelationship {
+    wire::LoggedRelationship {
+        relationship: Some(from_tuple(&tuple)),
+        index: written.revision.index(),
+        zookie: written.encode(),
+        time: time.map(from_timestamp),
+        write: record.map(from_record),
+    }
+}
+
+fn from_undone((tuple, result): (Tuple, UndoResult)) -> wire::UndoneRelationship {
+    let (result, detail) = match result {
+        UndoResult::Restored => (wire::UndoResult::Restored, String::new()),
+        UndoResult::Deleted => (wire::UndoResult::Deleted, String::new()),
+        UndoResult::AsBefore => (wire::UndoResult::AsBefore, String::new()),
+        UndoResult::ChangedSince => (wire::UndoResult::ChangedSince, String::new()),
+        UndoResult::OwnedBySource(source) => (wire::UndoResult::OwnedBySource, source.to_string()),
+        UndoResult::RefusedBySchema(why) => (wire::UndoResult::RefusedBySchema, why),
+    };
+    wire::UndoneRelationship { relationship: Some(from_tuple(&tuple)), result: result.into(), detail }
+}

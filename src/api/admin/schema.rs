@@ -1,0 +1,235 @@
+//! `quorate.v1.SchemaPlanService` and `quorate.v1.SchemaVersionService`.
+
+use std::sync::Arc;
+
+use quorate_core::model::{Language, SchemaVersionId};
+use quorate_core::schema::SchemaChange;
+use quorate_service::{Obstacle, SchemaPlan, SchemaVersion, SchemaVersions, Services};
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanService;
+use quorate_wire::quorate::v1::schema_version_service_server::SchemaVersionService;
+use tonic::{Request, Response, Status};
+
+use super::history::from_record;
+use super::{playground, releases};
+use crate::authzed::{call, from_change};
+use crate::to_status;
+
+/// Reports the effects of a schema change before it is made.
+pub(crate) struct SchemaPlanning {
+    services: Arc<Services>,
+}
+
+impl SchemaPlanning {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl SchemaPlanService for SchemaPlanning {
+    async fn plan_schema(
+        &self,
+        request: Request<wire::PlanSchemaRequest>,
+    ) -> Result<Response<wire::PlanSchemaResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let plan = self.services.plan_schema(call, request.into_inner().schema).await.map_err(to_status)?;
+        Ok(Response::new(from_plan(plan, call.language)))
+    }
+
+    async fn validate_files(
+        &self,
+        request: Request<wire::ValidateFilesRequest>,
+    ) -> Result<Response<wire::ValidateFilesResponse>, Status> {
+        playground::validate(&self.services, request).await
+    }
+}
+
+/// Shows the versions of the schema.
+pub(crate) struct SchemaHistory {
+    services: Arc<Services>,
+}
+
+impl SchemaHistory {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl SchemaVersionService for SchemaHistory {
+    async fn list_schema_versions(
+        &self,
+        request: Request<wire::ListSchemaVersionsRequest>,
+    ) -> Result<Response<wire::ListSchemaVersionsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let wire::ListSchemaVersionsRequest { before, limit } = request.into_inner();
+        let before = if before.is_empty() { None } else { Some(before.parse::<SchemaVersionId>().map_err(to_status)?) };
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        let SchemaVersions { versions, kept, rollout, zookie } =
+            self.services.schema_versions(call, before, limit).await.map_err(to_status)?;
+        Ok(Response::new(wire::ListSchemaVersionsResponse {
+            versions: versions.into_iter().map(from_version).collect(),
+            zookie: zookie.encode(),
+            kept: kept.into_iter().map(from_version).collect(),
+            rollout: rollout.map(releases::from_rollout),
+        }))
+    }
+
+    async fn read_schema_version(
+        &self,
+        request: Request<wire::ReadSchemaVersionRequest>,
+    ) -> Result<Response<wire::ReadSchemaVersionResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let id = request.into_inner().id.parse::<SchemaVersionId>().map_err(to_status)?;
+        let text = self.services.read_schema_version(call, id).await.map_err(to_status)?;
+        Ok(Response::new(wire::ReadSchemaVersionResponse { schema: text.as_ref().to_owned() }))
+    }
+
+    async fn diff_schema_versions(
+        &self,
+        request: Request<wire::DiffSchemaVersionsRequest>,
+    ) -> Result<Response<wire::DiffSchemaVersionsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let wire::DiffSchemaVersionsRequest { from, to } = request.into_inner();
+        let parse = |id: String| id.parse::<SchemaVersionId>().map_err(to_status);
+        let (from, to) = (parse(from)?, parse(to)?);
+        let changes = self.services.diff_schema_versions(call, from, to).await.map_err(to_status)?;
+        let changes = changes.into_iter().map(|change| from_planned(change, call.language)).collect();
+        Ok(Response::new(wire::DiffSchemaVersionsResponse { changes }))
+    }
+
+    async fn keep_schema(
+        &self,
+        request: Request<wire::KeepSchemaRequest>,
+    ) -> Result<Response<wire::KeepSchemaResponse>, Status> {
+        releases::keep(&self.services, request).await
+    }
+
+    async fn release_schema(
+        &self,
+        request: Request<wire::ReleaseSchemaRequest>,
+    ) -> Result<Response<wire::ReleaseSchemaResponse>, Status> {
+        releases::release(&self.services, request).await
+    }
+
+    async fn retire_schema(
+        &self,
+        request: Request<wire::RetireSchemaRequest>,
+    ) -> Result<Response<wire::RetireSchemaResponse>, Status> {
+        releases::retire(&self.services, request).await
+    }
+
+    async fn get_rollout(
+        &self,
+        request: Request<wire::GetRolloutRequest>,
+    ) -> Result<Response<wire::GetRolloutResponse>, Status> {
+        releases::rollout(&self.services, request).await
+    }
+
+    async fn start_rollout(
+        &self,
+        request: Request<wire::StartRolloutRequest>,
+    ) -> Result<Response<wire::StartRolloutResponse>, Status> {
+        releases::start(&self.services, request).await
+    }
+
+    async fn step_rollout(
+        &self,
+        request: Request<wire::StepRolloutRequest>,
+    ) -> Result<Response<wire::StepRolloutResponse>, Status> {
+        releases::step(&self.services, request).await
+    }
+
+    async fn finish_rollout(
+        &self,
+        request: Request<wire::FinishRolloutRequest>,
+    ) -> Result<Response<wire::FinishRolloutResponse>, Status> {
+        releases::finish(&self.services, request).await
+    }
+
+    async fn stop_rollout(
+        &self,
+        request: Request<wire::StopRolloutRequest>,
+    ) -> Result<Response<wire::StopRolloutResponse>, Status> {
+        releases::stop(&self.services, request).await
+    }
+}
+
+fn from_version(version: SchemaVersion) -> wire::SchemaVersion {
+    let SchemaVersion { id, written_at, bytes, released, candidate, model, record } = version;
+    let write = record.map(from_record);
+    let model = model.map(|id| id.to_string()).unwrap_or_default();
+    wire::SchemaVersion { id: id.to_string(), written_at: written_at.index(), bytes, released, candidate, model, write }
+}
+
+fn from_plan(plan: SchemaPlan, language: Language) -> wire::PlanSchemaResponse {
+    wire::PlanSchemaResponse {
+        changes: plan.changes.into_iter().map(|change| from_planned(change, language)).collect(),
+        obstacles: plan.obstacles.into_iter().map(from_obstacle).collect(),
+        without_effect: plan.without_effect.into_iter().map(from_obstacle).collect(),
+        incomplete: plan.incomplete,
+        zookie: plan.zookie.encode(),
+    }
+}
+
+fn from_planned(change: SchemaChange, language: Language) -> wire::PlannedChange {
+    let (mut previous_expression, mut expression) = (String::new(), String::new());
+    if let SchemaChange::PermissionExpressionChanged { previous, current, .. } = &change {
+        (previous_expression, expression) = (previous.to_text(language), current.to_text(language));
+    }
+    if let SchemaChange::CaveatExpressionChanged { caveat, previous } = &change {
+        (previous_expression, expression) = (previous.clone(), caveat.expression.clone());
+    }
+    let subject_type = match &change {
+        SchemaChange::SubjectTypeAdded(of, allowed) | SchemaChange::SubjectTypeRemoved(of, allowed) => {
+            of.attribute.map_or_else(|| allowed.to_string(), |attribute| attribute.to_string())
+        }
+        SchemaChange::DefinitionAdded(_)
+        | SchemaChange::DefinitionRemoved(_)
+        | SchemaChange::DefinitionCommentChanged(_)
+        | SchemaChange::RelationAdded(_)
+        | SchemaChange::RelationRemoved(_)
+        | SchemaChange::RelationCommentChanged(_)
+        | SchemaChange::PermissionAdded(_)
+        | SchemaChange::PermissionRemoved(_)
+        | SchemaChange::PermissionCommentChanged(_)
+        | SchemaChange::PermissionExpressionChanged { .. }
+        | SchemaChange::CaveatAdded(_)
+        | SchemaChange::CaveatRemoved(_)
+        | SchemaChange::CaveatCommentChanged(_)
+        | SchemaChange::CaveatExpressionChanged { .. }
+        | SchemaChange::ParameterAdded(_)
+        | SchemaChange::ParameterRemoved(_)
+        | SchemaChange::ParameterTypeChanged { .. } => String::new(),
+    };
+    wire::PlannedChange { change: Some(from_change(change)), subject_type, previous_expression, expression }
+}
+
+fn from_obstacle(obstacle: Obstacle) -> wire::SchemaObstacle {
+    wire::SchemaObstacle {
+        reason: obstacle.reason,
+        relationships: obstacle.relationships,
+        examples: obstacle.examples.iter().map(ToString::to_string).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::schema::{diff, spicedb};
+
+    use super::*;
+
+    #[test]
+    fn a_subject_type_is_told_with_its_traits() {
+        let schema = |types: &str| {
+            let text = format!("use expiration definition user {{}} definition vault {{ relation keeper: {types} }}");
+            spicedb::parse(&text).expect("valid")
+        };
+        let (old, new) = (schema("user | user with expiration"), schema("user | user:*"));
+        let changes = diff(&old, &new).expect("few").into_iter().map(|change| from_planned(change, Language::Spicedb));
+        let mut told: Vec<_> = changes.map(|planned| (planned.change.is_some(), planned.subject_type)).collect();
+        told.sort();
+        assert_eq!(told, [(true, "user with expiration".to_owned()), (true, "user:*".to_owned())]);
+    }
+}

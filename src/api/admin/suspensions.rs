@@ -1,0 +1,166 @@
+//! `quorate.v1.SuspensionService`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_convert::{from_object, from_timestamp, to_timestamp};
+use quorate_core::model::{Error, ErrorCode, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits};
+use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_service::{Call, ListedSuspension, Services, SuspensionPosition};
+use quorate_wire::authzed::v1::ObjectReference;
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
+use serde_json::{Value, json};
+use tonic::{Request, Response, Status};
+
+use crate::audit::summary::TruncatedList;
+use crate::authzed::{call, of_cluster};
+use crate::headers::awaits;
+use crate::key_binding::binding;
+use crate::methods::CallInfo;
+use crate::to_status;
+
+/// Serves suspensions.
+pub(crate) struct Suspensions {
+    services: Arc<Services>,
+}
+
+impl Suspensions {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+
+    /// The call of a request about its store, or about all.
+    async fn call<T: Sync>(&self, request: &Request<T>, all_stores: bool) -> Result<Call, Status> {
+        const BOUND: &str = "the key is bound to stores, but the request is about all of them";
+        match all_stores {
+            false => call(&self.services, request).await,
+            true if is_bound(request) => Err(to_status(Error::new(ErrorCode::ScopeMissing, BOUND))),
+            // OpenFGA's rules accept the names of both languages.
+            true => Ok(Call { language: Language::Openfga, ..of_cluster(&self.services, request) }),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl SuspensionService for Suspensions {
+    async fn suspend(&self, request: Request<wire::SuspendRequest>) -> Result<Response<wire::SuspendResponse>, Status> {
+        let (asked, awaits) = (request.get_ref(), awaits(request.metadata())?);
+        let call = self.call(&request, asked.all_stores).await?;
+        let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
+        let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
+            let message = "`until` is after the year 9999; leave it out if the suspension is not to end by itself";
+            to_status(Error::new(ErrorCode::InvalidArgument, message))
+        })?;
+        let key = called(&request).and_then(|called| called.key.as_deref()).unwrap_or_default().to_owned();
+        let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
+        note_what(|| {
+            let mut what = summary(&subjects, asked.all_stores, origin.as_ref());
+            what["reason"] = asked.reason.chars().take(limits::SUSPENSION_REASON_BYTES).collect::<String>().into();
+            what["until"] = json!(until.map(|until| from_timestamp(until).to_string()));
+            what
+        });
+        binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
+        let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
+        let answer = self.services.suspend(call, asked.all_stores, subjects, terms).await.map_err(to_status)?;
+        let unknown_subjects = answer.unknown.iter().map(from_object).collect();
+        let response = Response::new(wire::SuspendResponse { zookie: answer.zookie.encode(), unknown_subjects });
+        Ok(awaits.answer(&self.services, call, answer.zookie, response).await)
+    }
+
+    async fn resume(&self, request: Request<wire::ResumeRequest>) -> Result<Response<wire::ResumeResponse>, Status> {
+        let (asked, awaits) = (request.get_ref(), awaits(request.metadata())?);
+        let call = self.call(&request, asked.all_stores).await?;
+        let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
+        let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
+        note_what(|| summary(&subjects, asked.all_stores, origin.as_ref()));
+        binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
+        let answer = self.services.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
+        note_answer(|| json!({ "ended": answer.ended }));
+        let response = Response::new(wire::ResumeResponse {
+            zookie: answer.zookie.encode(),
+            ended: u32::try_from(answer.ended).unwrap_or(u32::MAX),
+            remaining: answer.remaining.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
+        });
+        Ok(awaits.answer(&self.services, call, answer.zookie, response).await)
+    }
+
+    async fn list_suspensions(
+        &self,
+        request: Request<wire::ListSuspensionsRequest>,
+    ) -> Result<Response<wire::ListSuspensionsResponse>, Status> {
+        let asked = request.get_ref();
+        let call = self.call(&request, asked.all_stores).await?;
+        let after = to_position(&asked.page_token).map_err(to_status)?;
+        let page = self.services.list_suspensions(call, asked.all_stores, after).await.map_err(to_status)?;
+        let last = page.last().filter(|_| page.len() == limits::SUSPENDED_PER_CALL).map(|last| &last.suspension);
+        Ok(Response::new(wire::ListSuspensionsResponse {
+            suspensions: page.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
+            next_page_token: last.map(|last| format!("{}:{}", last.from, last.subject)).unwrap_or_default(),
+        }))
+    }
+}
+
+fn called<T>(request: &Request<T>) -> Option<&CallInfo> {
+    request.extensions().get::<CallInfo>()
+}
+
+/// Whether the key of a request is bound to stores.
+fn is_bound<T>(request: &Request<T>) -> bool {
+    called(request).is_some_and(|called| called.bound.is_some())
+}
+
+/// The origin that a request names, if its key may act for it. A key that is bound to sources cannot act as an operator.
+fn to_origin<T>(request: &Request<T>, name: &str) -> Result<Option<SourceName>, Error> {
+    const BOUND: &str = "the key is bound to sources, so it can only suspend and resume with one of them as the origin";
+    let origin = Some(name).filter(|name| !name.is_empty()).map(SourceName::new).transpose()?;
+    let bound = called(request).and_then(|called| called.sources.as_deref());
+    if bound.is_some_and(|bound| origin.as_ref().is_none_or(|origin| !bound.contains(origin))) {
+        return Err(Error::new(ErrorCode::ScopeMissing, BOUND));
+    }
+    Ok(origin)
+}
+
+fn to_subjects(language: Language, subjects: &[ObjectReference]) -> Result<BTreeSet<ObjectRef>, Error> {
+    subjects.iter().map(|subject| Ok(ObjectRef::of(language, &subject.object_type, &subject.object_id)?)).collect()
+}
+
+fn to_position(token: &str) -> Result<Option<SuspensionPosition>, Error> {
+    const MESSAGE: &str = "this is not a page token of this list; repeat the request without it";
+    let read = || {
+        let (from, subject) = token.split_once(':')?;
+        let (object_type, id) = subject.split_once(':')?;
+        Some((ObjectRef::kept(object_type, id).ok()?, Revision::new(from.parse().ok()?)))
+    };
+    if token.is_empty() {
+        Ok(None)
+    } else {
+        read().map(Some).ok_or_else(|| Error::new(ErrorCode::InvalidCursor, MESSAGE))
+    }
+}
+
+/// What the audit log has of both changes.
+fn summary(subjects: &BTreeSet<ObjectRef>, all_stores: bool, origin: Option<&SourceName>) -> Value {
+    let mut list = TruncatedList::default();
+    subjects.iter().for_each(|subject| list.add(|| subject.to_string()));
+    let mut what = list.to_value("subjects");
+    what["all_stores"] = all_stores.into();
+    what["origin"] = json!(origin.map(SourceName::as_str));
+    what
+}
+
+/// Converts a suspension. A key that `is_bound` to stores does not learn who suspended in all of them, nor why.
+fn from_listed(ListedSuspension { suspension, store }: &ListedSuspension, is_bound: bool) -> wire::Suspension {
+    let SuspensionTerms { origin, key, reason, until } = &*suspension.terms;
+    let shown = |text: &String| if is_bound && store.is_none() { String::new() } else { text.clone() };
+    wire::Suspension {
+        subject: Some(from_object(&suspension.subject)),
+        store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
+        origin: origin.as_ref().map(ToString::to_string).unwrap_or_default(),
+        key: shown(key),
+        reason: shown(reason),
+        since: Some(from_timestamp(suspension.start.time)),
+        index: suspension.start.index.index(),
+        until: until.map(from_timestamp),
+    }
+}

@@ -1,0 +1,341 @@
+//! Authentication of requests by bearer keys and tokens, and the limits of each key. Health and reflection are served without a
+//! key.
+
+use std::sync::Arc;
+
+use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderMap, Request, Response};
+use quorate_core::model::{Error, ErrorCode};
+use quorate_runtime::security::{ConnectionHandle, Denied, KeyHolder, Keyring, Scope};
+use quorate_tokens::ExpiringBody;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::audit::{Recorder, caller, with_token};
+use crate::history_metadata::needed_scope;
+use crate::key_binding;
+use crate::methods::{CallInfo, CallKind, Method};
+use crate::middleware::{AnswerFuture, Middleware};
+use crate::quotas::{Quotas, RequestPermit};
+use crate::request_body::{RequestBody, aborted_if_broken};
+use crate::response::hold;
+use crate::to_status;
+use crate::write_outcome::WriteCall;
+
+/// Accepts a request only if its key has the scope for the call, and neither that key nor all keys together exceed
+/// their limits.
+#[derive(Debug, Clone)]
+pub(crate) struct RequireKey {
+    keyring: Arc<Keyring>,
+    quotas: Arc<Quotas>,
+    recorder: Recorder,
+}
+
+impl RequireKey {
+    pub(crate) fn new(keyring: Arc<Keyring>, quotas: Quotas, recorder: Recorder) -> Self {
+        Self { keyring, quotas: Arc::new(quotas), recorder }
+    }
+
+    /// Admits a request by its headers and its connection's data: reserves its places, and returns the holder of its
+    /// key. Records refused callers.
+    pub(crate) fn begin(
+        &self,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+        method: Option<&'static Method>,
+    ) -> Result<(CallInfo, RequestPermit), Status> {
+        let holder = self.admit(extensions, headers, method)?;
+        if let Some(handle) = extensions.get::<ConnectionHandle>() {
+            handle.prove();
+        }
+        let admitted = self.quotas.begin(&holder, method).map_err(to_status).map_err(|status| {
+            WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
+        })?;
+        let rates = self.quotas.stores();
+        let KeyHolder { name, token, usage: _, stores, sources, points, binding } = holder;
+        Ok((
+            CallInfo { method, key: Some(name), token, bound: stores, sources, points: Some(points), rates, binding },
+            admitted,
+        ))
+    }
+
+    /// Waits for the keys of the issuer, if a request has a token that is signed by a new one.
+    pub(crate) async fn await_issuer(&self, headers: &HeaderMap) {
+        if let Some(fetch) = bearer(headers).and_then(|token| self.keyring.pending(token)) {
+            fetch.await;
+        }
+    }
+
+    /// Whether a request with these headers has a known key, whatever its scopes.
+    pub(crate) fn knows(&self, headers: &HeaderMap) -> bool {
+        match self.keyring.admit(bearer(headers), Scope::Read) {
+            Ok(_) | Err(Denied::Scope { .. } | Denied::TokenScope { .. }) => true,
+            Err(Denied::Missing | Denied::Wrong | Denied::Token(_)) => false,
+        }
+    }
+
+    /// Checks that the key of an admitted call has `scope` too, without other limits than those that the call obeys.
+    pub(crate) fn require(&self, headers: &HeaderMap, called: &CallInfo, scope: Scope) -> Result<(), Status> {
+        let covers = |KeyHolder { binding, stores, .. }: KeyHolder| {
+            (!binding.is_bound() || binding == called.binding) && (stores.is_none() || stores == called.bound)
+        };
+        if self.keyring.admit(bearer(headers), scope).is_ok_and(covers) {
+            return Ok(());
+        }
+        let message = format!("this call also needs the scope {scope}, which the key lacks, or has with other limits");
+        Err(to_status(Error::new(ErrorCode::ScopeMissing, message).with("scope", scope)))
+    }
+
+    /// Checks that a request with these headers may make a call, and returns the holder of its key.
+    fn admit(
+        &self,
+        extensions: &Extensions,
+        headers: &HeaderMap,
+        method: Option<&Method>,
+    ) -> Result<KeyHolder, Status> {
+        let (mut known, mut known_token) = (None, None);
+        let error = match self.keyring.admit(bearer(headers), needed_scope(headers, method)) {
+            Ok(holder) if holder.stores.is_none() || method.is_some_and(Method::is_of_one_store) => {
+                let Err(error) = key_binding::admit(&holder.binding, method) else { return Ok(holder) };
+                (known, known_token) = (Some(holder.name), holder.token);
+                error
+            }
+            Ok(holder) => {
+                let message = format!("{} is bound to stores, but this call concerns the whole cluster", holder.who());
+                (known, known_token) = (Some(holder.name), holder.token);
+                Error::new(ErrorCode::ScopeMissing, message)
+            }
+            Err(Denied::Missing) => {
+                const MESSAGE: &str = "no preshared key: send it as the metadata `authorization: Bearer KEY`";
+                Error::new(ErrorCode::Unauthenticated, MESSAGE)
+            }
+            Err(Denied::Wrong) => Error::new(ErrorCode::PermissionDenied, "invalid preshared key: invalid token"),
+            Err(Denied::Token(error)) => error,
+            Err(Denied::TokenScope { name, token, needs }) => {
+                let message =
+                    format!("no grant in the key file gives the {name} the scope {needs}, which this call needs");
+                known_token = Some(token);
+                Error::new(ErrorCode::ScopeMissing, message).with("scope", needs)
+            }
+            Err(Denied::Scope { name, needs }) => {
+                let message = format!("the key {name} lacks the scope {needs}, which this call needs");
+                known = Some(name);
+                Error::new(ErrorCode::ScopeMissing, message).with("scope", needs)
+            }
+        };
+        let status = to_status(error);
+        let refused = || with_token(caller(extensions, headers, method, known.as_deref()), known_token.as_deref());
+        self.recorder.refuse(refused, &status);
+        Err(status)
+    }
+
+    /// The keys that it accepts.
+    pub(crate) fn keyring(&self) -> &Arc<Keyring> {
+        &self.keyring
+    }
+
+    /// Records the calls that it has admitted.
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+}
+
+impl Middleware<Body> for RequireKey {
+    fn take<E, F>(&self, mut request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
+    where
+        E: Send + 'static,
+        F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
+    {
+        let method = CallInfo::method(&mut request);
+        let write = WriteCall::of(method, request.headers());
+        let is_stream = method.is_some_and(|method| [CallKind::Import, CallKind::Follow].contains(&method.kind));
+        let admitted = match request.extensions_mut().remove::<RequestPermit>() {
+            // The gateway has checked the key itself before it read the body, and limits its bodies itself.
+            Some(admitted) => admitted,
+            None => match self.begin(request.headers(), request.extensions(), method) {
+                Ok((called, admitted)) => {
+                    called.put_into(request.extensions_mut());
+                    request = request.map(aborted_if_broken).map(|body| match is_stream {
+                        true => Body::new(body),
+                        false => Body::new(RequestBody::new(body, admitted.clone())),
+                    });
+                    admitted
+                }
+                Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
+            },
+        };
+        let token = request.extensions().get::<CallInfo>().and_then(|called| called.token.as_deref());
+        let end_s = token.map(|token| token.ends_at_s);
+        if let Some(end_s) = end_s.filter(|_| is_stream) {
+            request = request.map(|body| Body::new(ExpiringBody::request(body, end_s)));
+        }
+        holding(call(request), admitted, write, end_s)
+    }
+}
+
+/// Keeps the reserved places of a request until its answer has been sent. The error of a `write` gets its outcome, and a
+/// stream ends with its token, at `end_s`.
+fn holding<E: Send + 'static>(
+    answer: impl Future<Output = Result<Response<Body>, E>> + Send + 'static,
+    admitted: RequestPermit,
+    write: Option<WriteCall>,
+    end_s: Option<u64>,
+) -> AnswerFuture<E> {
+    Box::pin(async move {
+        let mut response = answer.await?;
+        if let Some(write) = write {
+            write.explain_answer(response.headers_mut());
+        }
+        Ok(match end_s {
+            None => hold(response, admitted),
+            Some(end_s) => response.map(|body| Body::new(ExpiringBody::answer(body, end_s, admitted))),
+        })
+    })
+}
+
+/// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, key) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| key.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures::StreamExt as _;
+    use http_body_util::{BodyExt as _, Full, StreamBody};
+    use hyper::body::Frame;
+    use quorate_audit::{AuditLog, AuditOptions};
+    use quorate_runtime::security::{KeyEntry, RateLimits};
+    use tonic::Code;
+    use tonic::codegen::Bytes;
+
+    use super::*;
+    use crate::tests::TestAdmin;
+
+    #[test]
+    fn the_header_decides() {
+        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
+        let cases = [
+            (None, Err(Code::Unauthenticated)),
+            (Some("Bearer key"), Ok(())),
+            (Some("bearer key"), Ok(())),
+            (Some("Bearer other"), Err(Code::PermissionDenied)),
+            (Some("Bearer "), Err(Code::Unauthenticated)),
+            (Some("Basic key"), Err(Code::Unauthenticated)),
+            (Some("key"), Err(Code::Unauthenticated)),
+        ];
+        for (header, expected) in cases {
+            let mut headers = HeaderMap::new();
+            if let Some(header) = header {
+                headers.insert("authorization", header.parse().expect("ASCII"));
+            }
+            let key = RequireKey::new(Arc::clone(&keyring), Quotas::default(), Recorder::off());
+            let admitted = key.admit(&Extensions::new(), &headers, None);
+            assert_eq!(admitted.map(|_| ()).map_err(|status| status.code()), expected, "{header:?}");
+        }
+    }
+
+    fn request(authorization: Option<&str>) -> Request<Body> {
+        let mut request = Request::new(Body::empty());
+        *request.uri_mut() = "/authzed.api.v1.PermissionsService/CheckPermission".parse().expect("a path");
+        let value = authorization.map(|text| text.parse::<http::HeaderValue>().expect("ASCII"));
+        request.headers_mut().extend(value.map(|value| (http::header::AUTHORIZATION, value)));
+        request
+    }
+
+    #[tokio::test]
+    async fn a_request_has_its_place_until_its_answer_has_gone_out() {
+        let one = RateLimits { concurrent: std::num::NonZeroU32::new(1), ..RateLimits::default() };
+        let keyring = Arc::new(Keyring::bounded(&["key"], None, one).expect("one key"));
+        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+        let ask = async || {
+            let message = || Body::new(Full::new(Bytes::from_static(b"message")));
+            let answer = |_| async move { Ok::<_, Infallible>(Response::new(message())) };
+            key.take(request(Some("Bearer key")), answer).await.unwrap_or_else(|never| match never {})
+        };
+        let code = |response: &Response<Body>| Status::from_header_map(response.headers()).map(|status| status.code());
+        let first = ask().await;
+        assert_eq!(code(&first), None, "answered by the service");
+        assert_eq!(code(&ask().await), Some(Code::ResourceExhausted));
+        drop(first);
+        assert_eq!(code(&ask().await), None);
+    }
+
+    #[test]
+    fn a_key_that_is_known_is_told_from_one_that_is_not() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let (writer, entry) = KeyEntry::generate("writer", &[Scope::Write]);
+        std::fs::write(file.path(), entry.to_toml()).expect("writable");
+        let keyring = Arc::new(Keyring::new(&["key"], Some(file.path().to_owned())).expect("two keys"));
+        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+        let knows = |text: &str| key.knows(request(Some(text)).headers());
+        assert!(knows("Bearer key") && knows(&format!("Bearer {writer}")), "whatever it is good for");
+        assert!(!knows("Bearer other") && !knows("Bearer ") && !knows("Basic key"));
+        assert!(!key.knows(request(None).headers()));
+        let admit = |path: &str| {
+            let request = request(Some(&format!("Bearer {writer}")));
+            key.admit(&Extensions::new(), request.headers(), Method::at(path)).map(drop).map_err(|status| status.code())
+        };
+        assert_eq!(admit("/authzed.api.v1.PermissionsService/WriteRelationships"), Ok(()));
+        for other in ["authzed.api.v1.SchemaService/WriteSchema", "quorate.v1.ClusterService/Remove", "no/such"] {
+            assert_eq!(admit(&format!("/{other}")), Err(Code::PermissionDenied), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_is_bound_to_stores_makes_no_call_about_the_cluster() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let (tenant, entry) = KeyEntry::generate("tenant", &Scope::ALL);
+        std::fs::write(file.path(), entry.to_toml() + "stores = [\"acme\"]\n").expect("writable");
+        let keyring = Arc::new(Keyring::new::<&str>(&[], Some(file.path().to_owned())).expect("one key"));
+        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+        let request = request(Some(&format!("Bearer {tenant}")));
+        for (path, expected) in [
+            ("authzed.api.v1.SchemaService/WriteSchema", None),
+            ("quorate.v1.StoreService/GetStore", None),
+            ("quorate.v1.StoreService/ListStores", Some(Code::PermissionDenied)),
+            ("quorate.v1.BackupService/CreateBackup", Some(Code::PermissionDenied)),
+            ("quorate.v1.ClusterService/Status", Some(Code::PermissionDenied)),
+            ("no/such", Some(Code::PermissionDenied)),
+        ] {
+            let admitted = key.admit(&Extensions::new(), request.headers(), Method::at(&format!("/{path}")));
+            assert_eq!(admitted.err().map(|status| status.code()), expected, "{path}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_not_waited_for_for_ever_unless_it_is_an_import() {
+        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
+        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+        for (method, ends) in [("CheckPermission", true), ("ImportBulkRelationships", false)] {
+            let mut request = request(Some("Bearer key"));
+            *request.uri_mut() = format!("/authzed.api.v1.PermissionsService/{method}").parse().expect("a path");
+            let never = futures::stream::pending::<Result<Frame<Bytes>, Infallible>>().boxed();
+            *request.body_mut() = Body::new(StreamBody::new(never));
+            let read = |request: Request<Body>| async move {
+                request.into_body().collect().await.expect_err("it never comes");
+                Ok::<_, Infallible>(Response::new(Body::empty()))
+            };
+            let answered = tokio::time::timeout(std::time::Duration::from_secs(3600), key.take(request, read)).await;
+            assert_eq!(answered.is_ok(), ends, "{method}");
+        }
+    }
+
+    #[tokio::test]
+    async fn who_is_not_let_in_is_recorded_without_the_key() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("audit.log");
+        let options = AuditOptions::of_file(path.clone());
+        let audit_log = Arc::new(AuditLog::open(options).expect("the folder is writable"));
+        let recorder = Recorder::new(Some(Arc::clone(&audit_log)), Arc::new(TestAdmin));
+        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
+        let key = RequireKey::new(keyring, Quotas::default(), recorder);
+        let refused = request(Some("Bearer hunter2"));
+        key.admit(&Extensions::new(), refused.headers(), None).map(drop).expect_err("it is no key");
+        audit_log.flush().await;
+        let text = std::fs::read_to_string(&path).expect("a file");
+        assert!(text.contains(r#""kind":"refused""#) && !text.contains("hunter2"), "{text}");
+    }
+}

@@ -1,0 +1,117 @@
+//! Checks: from decisions to messages.
+
+use quorate_convert::{from_context, from_decision, from_missing, from_object, from_subject, to_rpc_status};
+use quorate_core::model::Error;
+use quorate_service::{BulkCheckAnswer, CheckAnswer, CheckItem, ItemAnswer};
+use quorate_wire::authzed::v1 as wire;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
+use quorate_wire::quorate::v1 as own;
+
+use super::relationships::to_zed_token;
+use super::traces::to_debug_information;
+
+/// The answer to a check.
+pub(in crate::authzed) fn from_check(answer: CheckAnswer) -> wire::CheckPermissionResponse {
+    wire::CheckPermissionResponse {
+        checked_at: Some(to_zed_token(answer.zookie)),
+        permissionship: from_decision(&answer.answer.decision).into(),
+        partial_caveat_info: from_missing(&answer.answer.decision),
+        debug_trace: answer.answer.explained.map(|explained| to_debug_information(*explained)),
+        optional_expires_at: None,
+    }
+}
+
+/// The answer to a check before content changes.
+pub(crate) fn from_content_change(answer: &CheckAnswer) -> own::ContentChangeCheckResponse {
+    own::ContentChangeCheckResponse {
+        permissionship: from_decision(&answer.answer.decision).into(),
+        partial_caveat_info: from_missing(&answer.answer.decision),
+        zookie: Some(to_zed_token(answer.zookie)),
+    }
+}
+
+fn from_item_answer(answer: Result<ItemAnswer, Error>) -> PairResponse {
+    match answer {
+        Ok(answer) => PairResponse::Item(wire::CheckBulkPermissionsResponseItem {
+            permissionship: from_decision(&answer.decision).into(),
+            partial_caveat_info: from_missing(&answer.decision),
+            debug_trace: answer.explained.map(|explained| to_debug_information(*explained)),
+        }),
+        Err(error) => PairResponse::Error(to_rpc_status(error)),
+    }
+}
+
+/// One question with its answer.
+pub(crate) fn from_answered(item: &CheckItem, answer: Result<ItemAnswer, Error>) -> wire::CheckBulkPermissionsPair {
+    let request = wire::CheckBulkPermissionsRequestItem {
+        resource: Some(from_object(&item.resource)),
+        permission: item.permission.to_string(),
+        subject: Some(from_subject(&item.subject)),
+        context: (!item.context.is_empty()).then(|| from_context(&item.context)),
+    };
+    wire::CheckBulkPermissionsPair { request: Some(request), response: Some(from_item_answer(answer)) }
+}
+
+/// The answer to many checks, each beside its question.
+pub(in crate::authzed) fn from_bulk_check(
+    items: Vec<wire::CheckBulkPermissionsRequestItem>,
+    answer: BulkCheckAnswer,
+) -> wire::CheckBulkPermissionsResponse {
+    let to_pair = |(item, answer): (_, Result<ItemAnswer, _>)| wire::CheckBulkPermissionsPair {
+        request: Some(item),
+        response: Some(from_item_answer(answer)),
+    };
+    wire::CheckBulkPermissionsResponse {
+        checked_at: Some(to_zed_token(answer.zookie)),
+        pairs: items.into_iter().zip(answer.answers).map(to_pair).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_consistency::Zookie;
+    use quorate_core::model::{Decision, ErrorCode, Revision, StoreId};
+    use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+
+    use super::*;
+
+    const ZOOKIE: Zookie = Zookie { lineage: 3, shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
+
+    #[test]
+    fn a_conditional_decision_says_what_it_lacks() {
+        let missing = vec!["one".to_owned(), "two".to_owned()];
+        let answer =
+            |decision| CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie: ZOOKIE, raised: None };
+        let response = from_check(answer(Decision::Conditional { missing: missing.clone() }));
+        assert_eq!(response.permissionship(), Permissionship::ConditionalPermission);
+        assert_eq!(response.partial_caveat_info.expect("given").missing_required_context, missing);
+        let response = from_check(answer(Decision::Allowed));
+        assert_eq!((response.permissionship(), response.partial_caveat_info), (Permissionship::HasPermission, None));
+    }
+
+    #[test]
+    fn a_failed_item_is_a_status_beside_its_question() {
+        let item = |id: &str| wire::CheckBulkPermissionsRequestItem { permission: id.to_owned(), ..Default::default() };
+        let answered = |decision| Ok(ItemAnswer { decision, explained: None });
+        let no_such = Err(Error::new(ErrorCode::UnknownRelation, "no such"));
+        let answers = vec![answered(Decision::Allowed), no_such, answered(Decision::Denied)];
+        let answer = BulkCheckAnswer { answers, zookie: ZOOKIE, raised: None };
+        let pairs = from_bulk_check(vec![item("first"), item("second"), item("third")], answer).pairs;
+        let shown: Vec<_> = pairs
+            .into_iter()
+            .map(|pair| {
+                let answer = match pair.response.expect("given") {
+                    PairResponse::Item(item) => Ok(item.permissionship()),
+                    PairResponse::Error(status) => Err(status.code),
+                };
+                (pair.request.expect("given").permission, answer)
+            })
+            .collect();
+        let expected = [
+            ("first".to_owned(), Ok(Permissionship::HasPermission)),
+            ("second".to_owned(), Err(tonic::Code::FailedPrecondition as i32)),
+            ("third".to_owned(), Ok(Permissionship::NoPermission)),
+        ];
+        assert_eq!(shown, expected);
+    }
+}

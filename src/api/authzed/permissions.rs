@@ -1,0 +1,266 @@
+//! `authzed.api.v1.PermissionsService`.
+
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _};
+use http::{Extensions, HeaderMap, HeaderName};
+use quorate_convert::{redact_check, redact_checks, to_check_item, to_check_items};
+use quorate_core::model::Error;
+use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_service::{Explain, QuestionState, Services};
+use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
+use quorate_wire::authzed::v1::{
+    CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
+    DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest, ExpandPermissionTreeResponse,
+    ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse, ImportBulkRelationshipsRequest,
+    ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
+    LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse, WriteRelationshipsRequest,
+    WriteRelationshipsResponse,
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{call, convert, long_call};
+use crate::audit::summary;
+use crate::headers::{answer, awaits, contextual_tuples, idempotency_key, refuse_await, refuse_key, respond};
+use crate::key_binding::{binding, redact_tree, require_checks};
+use crate::methods::CallInfo;
+use crate::to_status;
+
+/// The metadata, with any value, that requests the trace of a check, as `with_tracing` does. As in SpiceDB, bulk checks
+/// ignore it.
+static TRACE_HEADER: HeaderName = HeaderName::from_static("io.spicedb.requestdebuginfo");
+/// Metadata in the answer to an export: the zookie of the exported state. The messages have no field for it.
+const EXPORTED_AT: &str = "quorate-exported-at";
+
+/// Serves relationships and checks.
+pub(crate) struct Permissions {
+    services: Arc<Services>,
+}
+
+impl Permissions {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+
+    /// Runs an import, for both names of its messages.
+    pub(super) async fn import(
+        &self,
+        (metadata, extensions): (&MetadataMap, &Extensions),
+        messages: impl Stream<Item = Result<ImportBulkRelationshipsRequest, Status>> + Send,
+    ) -> Result<ImportBulkRelationshipsResponse, Status> {
+        refuse_key(metadata)?;
+        refuse_await(metadata)?;
+        let call = long_call(&self.services, metadata, extensions).await?;
+        let mut seen = summary::TruncatedList::default();
+        let binding = CallInfo::binding(extensions);
+        let batches = messages.map(move |message| convert::to_import(call.language, message)).inspect(move |batch| {
+            note_what(|| {
+                batch.iter().flatten().for_each(|tuple| seen.add(|| format!("create {}", summary::tuple(tuple))));
+                seen.to_value("relationships")
+            });
+        });
+        let batches = batches.map(move |batch| {
+            let batch = batch?;
+            binding.require_all(batch.iter().map(|tuple| &tuple.key.resource.object_type)).map(|()| batch)
+        });
+        let num_loaded = self.services.import_tuples(call, batches).await.map_err(to_status)?;
+        Ok(ImportBulkRelationshipsResponse { num_loaded })
+    }
+}
+
+#[tonic::async_trait]
+impl PermissionsService for Permissions {
+    type ReadRelationshipsStream = BoxStream<'static, Result<ReadRelationshipsResponse, Status>>;
+
+    async fn read_relationships(
+        &self,
+        request: Request<ReadRelationshipsRequest>,
+    ) -> Result<Response<Self::ReadRelationshipsStream>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let read = convert::to_read(call.language, request.into_inner()).map_err(to_status)?;
+        note_what(|| summary::read(&read.filter));
+        binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
+        let answer = self.services.read_tuples(call, read).await.map_err(to_status)?;
+        let (zookie, rows) = (answer.zookie, answer.pages);
+        Ok(respond(one_by_one(rows, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
+    }
+
+    async fn write_relationships(
+        &self,
+        request: Request<WriteRelationshipsRequest>,
+    ) -> Result<Response<WriteRelationshipsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let (key, awaits) = (idempotency_key(request.metadata())?, awaits(request.metadata())?);
+        let write = convert::to_write(call.language, request.into_inner(), key).map_err(to_status)?;
+        note_what(|| summary::write(&write));
+        binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
+        binding.require_preconditions(&write.preconditions).map_err(to_status)?;
+        let written = self.services.write_tuples(call, write).await.map_err(to_status)?;
+        let response = answer(convert::from_write(written.zookie), written.replayed);
+        Ok(awaits.answer(&self.services, call, written.zookie, response).await)
+    }
+
+    async fn delete_relationships(
+        &self,
+        request: Request<DeleteRelationshipsRequest>,
+    ) -> Result<Response<DeleteRelationshipsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let (key, awaits) = (idempotency_key(request.metadata())?, awaits(request.metadata())?);
+        let delete = convert::to_delete(call.language, request.into_inner(), key).map_err(to_status)?;
+        note_what(|| summary::delete(&delete));
+        binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
+        binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
+        let deleted = self.services.delete_tuples(call, delete).await.map_err(to_status)?;
+        note_answer(|| json!({ "deleted": deleted.count, "partial": deleted.partial }));
+        let (zookie, replayed) = (deleted.zookie, deleted.replayed);
+        let response = answer(convert::from_delete(deleted), replayed);
+        Ok(awaits.answer(&self.services, call, zookie, response).await)
+    }
+
+    async fn check_permission(
+        &self,
+        request: Request<CheckPermissionRequest>,
+    ) -> Result<Response<CheckPermissionResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let headers: &HeaderMap = request.metadata().as_ref();
+        let asked_by_header = headers.contains_key(&TRACE_HEADER);
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let request = request.into_inner();
+        let explain = Explain::from(request.with_tracing || asked_by_header);
+        let (resource, subject, context) = (request.resource, request.subject, request.context.as_ref());
+        let question =
+            to_check_item(call.language, resource, &request.permission, subject, context).map_err(to_status)?;
+        let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::check(&question), &contextual));
+        binding.require(&question.resource.object_type).map_err(to_status)?;
+        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let answer = self.services.check(call, state, question, explain).await.map_err(to_status)?;
+        let raised = answer.raised.clone();
+        Ok(respond(redact_check(convert::from_check(answer), &binding), raised.as_ref()))
+    }
+
+    async fn expand_permission_tree(
+        &self,
+        request: Request<ExpandPermissionTreeRequest>,
+    ) -> Result<Response<ExpandPermissionTreeResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let (consistency, resource, permission) =
+            convert::to_expand(call.language, request.into_inner()).map_err(to_status)?;
+        note_what(|| summary::with_contextual(json!({ "expand": format!("{resource}#{permission}") }), &contextual));
+        binding.require(&resource.object_type).map_err(to_status)?;
+        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let mut answer = self.services.expand(call, state, resource, permission).await.map_err(to_status)?;
+        redact_tree(&binding, &mut answer.tree);
+        let raised = answer.raised.clone();
+        Ok(respond(convert::from_expand(answer), raised.as_ref()))
+    }
+
+    type LookupResourcesStream = BoxStream<'static, Result<LookupResourcesResponse, Status>>;
+
+    async fn lookup_resources(
+        &self,
+        request: Request<LookupResourcesRequest>,
+    ) -> Result<Response<Self::LookupResourcesStream>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let lookup =
+            convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::resources(&lookup.question), &lookup.contextual));
+        binding.require(&lookup.question.resource_type).map_err(to_status)?;
+        let answer = self.services.lookup_resources(call, lookup).await.map_err(to_status)?;
+        let (zookie, found) = (answer.zookie.encode(), answer.batches);
+        let results = one_by_one(found, move |found| convert::from_lookup_resources(&zookie, found));
+        Ok(respond(results, answer.raised.as_ref()))
+    }
+
+    type LookupSubjectsStream = BoxStream<'static, Result<LookupSubjectsResponse, Status>>;
+
+    async fn lookup_subjects(
+        &self,
+        request: Request<LookupSubjectsRequest>,
+    ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let lookup = convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
+        binding.require(&lookup.question.resource.object_type).map_err(to_status)?;
+        let answer = self.services.lookup_subjects(call, lookup).await.map_err(to_status)?;
+        let (zookie, found) = (answer.zookie.encode(), answer.batches);
+        let results = one_by_one(found, move |found| convert::from_lookup_subjects(&zookie, found));
+        Ok(respond(results, answer.raised.as_ref()))
+    }
+
+    async fn import_bulk_relationships(
+        &self,
+        request: Request<Streaming<ImportBulkRelationshipsRequest>>,
+    ) -> Result<Response<ImportBulkRelationshipsResponse>, Status> {
+        let (metadata, extensions, messages) = request.into_parts();
+        Ok(Response::new(self.import((&metadata, &extensions), messages).await?))
+    }
+
+    type ExportBulkRelationshipsStream = BoxStream<'static, Result<ExportBulkRelationshipsResponse, Status>>;
+
+    async fn export_bulk_relationships(
+        &self,
+        request: Request<ExportBulkRelationshipsRequest>,
+    ) -> Result<Response<Self::ExportBulkRelationshipsStream>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let export = convert::to_export(call.language, request.into_inner()).map_err(to_status)?;
+        note_what(|| summary::export(export.filter.as_ref()));
+        binding.require_named(export.filter.as_ref().and_then(|it| it.resource_type.as_ref())).map_err(to_status)?;
+        let answer = self.services.export_tuples(call, export).await.map_err(to_status)?;
+        let responses = ReceiverStream::new(answer.pages).map(|page| page.map(convert::from_export).map_err(to_status));
+        let mut response = respond(responses.boxed(), answer.raised.as_ref());
+        let zookie = answer.zookie.encode().parse().expect("a zookie is plain text");
+        response.metadata_mut().insert(EXPORTED_AT, zookie);
+        Ok(response)
+    }
+
+    async fn check_bulk_permissions(
+        &self,
+        request: Request<CheckBulkPermissionsRequest>,
+    ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let request = request.into_inner();
+        let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
+        let questions = to_check_items(call.language, &request.items).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::checks(&questions), &contextual));
+        require_checks(&binding, &questions).map_err(to_status)?;
+        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let explain = Explain::from(request.with_tracing);
+        let answer = self.services.check_bulk(call, state, questions, explain).await.map_err(to_status)?;
+        let raised = answer.raised.clone();
+        Ok(respond(redact_checks(convert::from_bulk_check(request.items, answer), &binding), raised.as_ref()))
+    }
+}
+
+/// Converts a stream of batches to a stream of single messages, each made when it is sent.
+fn one_by_one<T: Send + 'static, M: Send + 'static>(
+    batches: mpsc::Receiver<Result<Vec<T>, Error>>,
+    to_message: impl Fn(T) -> M + Clone + Send + 'static,
+) -> BoxStream<'static, Result<M, Status>> {
+    let messages = ReceiverStream::new(batches).flat_map(move |batch| match batch {
+        Ok(batch) => {
+            let to_message = to_message.clone();
+            stream::iter(batch.into_iter().map(move |item| Ok::<M, Status>(to_message(item)))).left_stream()
+        }
+        Err(error) => stream::iter([Err::<M, Status>(to_status(error))]).right_stream(),
+    });
+    messages.boxed()
+}

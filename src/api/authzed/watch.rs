@@ -1,0 +1,82 @@
+//! `authzed.api.v1.WatchService`.
+
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_core::model::{Error, ErrorCode};
+use quorate_service::Services;
+use quorate_wire::authzed::v1::watch_service_server::WatchService;
+use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::{call, convert};
+use crate::key_binding::{binding, require_watch};
+use crate::to_status;
+
+/// Request metadata that asks for all current tuples first. The protocol has no field for it.
+const SNAPSHOT: &str = "quorate-watch-snapshot";
+
+/// Serves watches.
+pub(crate) struct Watch {
+    services: Arc<Services>,
+}
+
+impl Watch {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+/// Refuses a value that is neither yes nor no: a client that is not understood would take the changes alone for a whole
+/// copy.
+fn wants_snapshot(metadata: &MetadataMap) -> Result<bool, Error> {
+    match metadata.get(SNAPSHOT).map(|value| value.as_bytes()) {
+        None | Some(b"false" | b"False" | b"FALSE" | b"0" | b"") => Ok(false),
+        Some(b"true" | b"True" | b"TRUE" | b"1") => Ok(true),
+        Some(_) => Err(Error::new(ErrorCode::InvalidArgument, format!("{SNAPSHOT} must be true or false"))),
+    }
+}
+
+#[tonic::async_trait]
+impl WatchService for Watch {
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let snapshot = wants_snapshot(request.metadata()).map_err(to_status)?;
+        let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
+        require_watch(&binding, &watch).map_err(to_status)?;
+        let events = self.services.watch(call, watch).await.map_err(to_status)?;
+        let responses = ReceiverStream::new(events).map(|event| event.map(convert::from_watch).map_err(to_status));
+        Ok(Response::new(responses.boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_asked_for_or_not_in_any_usual_spelling() {
+        let wanted = |value: Option<&str>| {
+            let mut metadata = MetadataMap::new();
+            if let Some(value) = value {
+                metadata.insert(SNAPSHOT, value.parse().expect("ASCII"));
+            }
+            wants_snapshot(&metadata).map_err(|error| error.code)
+        };
+        assert_eq!(wanted(None), Ok(false));
+        // Values that say no were accepted in every version.
+        for (no, yes) in [("false", "true"), ("False", "True"), ("FALSE", "TRUE"), ("0", "1")] {
+            assert_eq!((wanted(Some(no)), wanted(Some(yes))), (Ok(false), Ok(true)), "{no}, {yes}");
+        }
+        assert_eq!(wanted(Some("")), Ok(false));
+        for unclear in ["yes", "2", "tru"] {
+            assert_eq!(wanted(Some(unclear)), Err(ErrorCode::InvalidArgument), "{unclear}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Updates the state of a connection by its requests: whether it is in use, and whether the client has authenticated.
+//! Until then, only a few calls may be open on it at the same time: each could occupy memory with an answer that the
+//! client does not read.
+
+use http::{Request, Response};
+use quorate_runtime::security::ConnectionHandle;
+use tonic::body::Body;
+
+use crate::auth::RequireKey;
+use crate::middleware::{AnswerFuture, Middleware, MiddlewareLayer, boxed};
+use crate::response::{has_ended, hold};
+
+/// The maximum number of open calls on a connection before its client has authenticated; with one more, the connection
+/// ends. Health checks and reflection need a few.
+const MAX_UNAUTHENTICATED_CALLS: usize = 32;
+
+/// Notes requests, and the client's authentication, at their connection.
+#[derive(Debug, Clone)]
+pub struct ConnectionAuth {
+    proof: Credential,
+}
+
+/// The proof that authenticates the other side.
+#[derive(Debug, Clone)]
+enum Credential {
+    /// A key in the request. It is checked before the request is processed, because many may come at once over a new
+    /// connection.
+    Key(RequireKey),
+    /// A successful answer: only nodes make such calls. The number of open calls is not limited before, since a new
+    /// connection between nodes may begin with many.
+    Answer,
+}
+
+impl ConnectionAuth {
+    /// Creates the layer for clients, which authenticate by a key.
+    pub(crate) fn by_key(key: RequireKey) -> Self {
+        Self { proof: Credential::Key(key) }
+    }
+}
+
+/// Creates the layer for connections from nodes without certificates.
+#[must_use]
+pub fn proving_nodes() -> MiddlewareLayer<ConnectionAuth> {
+    MiddlewareLayer(ConnectionAuth { proof: Credential::Answer })
+}
+
+impl<In> Middleware<In> for ConnectionAuth {
+    fn take<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
+    where
+        E: Send + 'static,
+        F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
+    {
+        let Some(handle) = request.extensions().get::<ConnectionHandle>().cloned() else {
+            return boxed(call(request));
+        };
+        handle.asked();
+        if handle.is_proved() {
+            return boxed(call(request));
+        }
+        match &self.proof {
+            Credential::Key(key) if key.knows(request.headers()) => {
+                handle.prove();
+                boxed(call(request))
+            }
+            Credential::Key(_) => {
+                // The call is open until its answer has been sent.
+                let open = handle.open_call(MAX_UNAUTHENTICATED_CALLS);
+                let answer = call(request);
+                Box::pin(async move { Ok(hold(answer.await?, open)) })
+            }
+            Credential::Answer => {
+                let answer = call(request);
+                Box::pin(async move {
+                    let response = answer.await?;
+                    if !has_ended(response.headers()) {
+                        handle.prove();
+                    }
+                    Ok(response)
+                })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use http_body_util::Full;
+    use quorate_runtime::security::{Connection, ConnectionLimits, Keyring, Listener, ListenerSettings, Protocol};
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+    use tonic::Status;
+    use tonic::codegen::Bytes;
+
+    use super::*;
+    use crate::audit::Recorder;
+    use crate::quotas::Quotas;
+
+    /// An accepted connection, and its other end.
+    async fn connect() -> (Connection, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let limits = ConnectionLimits { most: 10, most_from_one: None };
+        let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls: None };
+        let mut listener = Listener::new(listener, settings).expect("it has an address");
+        let client = TcpStream::connect(listener.address()).await.expect("the system takes it");
+        (listener.accept().await.expect("it is taken"), client)
+    }
+
+    async fn ask(
+        step: &ConnectionAuth,
+        over: &Connection,
+        key: Option<&str>,
+        answer: Response<Body>,
+    ) -> Response<Body> {
+        let mut request = Request::new(());
+        request.extensions_mut().insert(over.handle().clone());
+        let value = key.map(|key| format!("Bearer {key}").parse::<http::HeaderValue>().expect("ASCII"));
+        request.headers_mut().extend(value.map(|value| (http::header::AUTHORIZATION, value)));
+        let answered = step.take(request, |_| std::future::ready(Ok::<_, Infallible>(answer))).await;
+        answered.unwrap_or_else(|never| match never {})
+    }
+
+    fn good() -> Response<Body> {
+        Response::new(Body::new(Full::new(Bytes::from_static(b"message"))))
+    }
+
+    fn by_key() -> ConnectionAuth {
+        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
+        ConnectionAuth::by_key(RequireKey::new(keyring, Quotas::default(), Recorder::off()))
+    }
+
+    #[tokio::test]
+    async fn a_key_that_is_known_proves_who_it_is_and_an_answer_does_not() {
+        let (over, _client) = connect().await;
+        for (key, proved) in [(None, false), (Some("other"), false), (Some("key"), true)] {
+            drop(ask(&by_key(), &over, key, good()).await);
+            assert_eq!(over.handle().is_proved(), proved, "{key:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn between_nodes_a_good_answer_does_and_a_refusal_does_not() {
+        let (over, _client) = connect().await;
+        let MiddlewareLayer(step) = proving_nodes();
+        drop(ask(&step, &over, None, Status::failed_precondition("another cluster").into_http()).await);
+        assert!(!over.handle().is_proved());
+        drop(ask(&step, &over, None, good()).await);
+        assert!(over.handle().is_proved());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stranger_holds_on_to_so_many_answers_and_no_more() {
+        let (mut over, _client) = connect().await;
+        let step = by_key();
+        for _ in 0..2 * MAX_UNAUTHENTICATED_CALLS {
+            drop(ask(&step, &over, None, good()).await);
+        }
+        let mut held = Vec::new();
+        for _ in 0..MAX_UNAUTHENTICATED_CALLS {
+            held.push(ask(&step, &over, None, good()).await);
+        }
+        let minute = Duration::from_secs(60);
+        tokio::time::timeout(minute, over.read(&mut [0])).await.expect_err("it is still there");
+        held.push(ask(&step, &over, None, good()).await);
+        tokio::time::timeout(minute, over.read(&mut [0])).await.expect("it has ended").expect_err("with an error");
+    }
+}

@@ -1,0 +1,436 @@
+//! Calls the gRPC services on behalf of one AuthZEN request.
+
+use http::{Extensions, HeaderMap};
+use parking_lot::Mutex;
+use prost_types::Struct;
+use quorate_convert::{from_context, from_object, from_subject, to_decision, to_request_context};
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{Decision, Language, ObjectId, RelationName, TypeName};
+use quorate_gate::authzen::CONSISTENCY;
+use quorate_gate::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
+use quorate_service::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_wire::authzed::v1 as wire;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
+use quorate_wire::authzed::v1::{LookupPermissionship, PartialCaveatInfo};
+use quorate_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
+use tonic::{Code, Request, Status};
+use tonic_types::StatusExt as _;
+
+use super::model::NamedModel;
+use crate::audit::PeerAddress;
+use crate::auth::RequireKey;
+use crate::gateway::dispatch::{Services, metadata};
+use crate::methods::{CallInfo, Method};
+use crate::quotas::RequestPermit;
+use crate::store_selector::{LanguageLookup, StoreSelector};
+
+/// The default and maximum number of results on a page.
+const PAGE: usize = 1000;
+
+/// The calls that answer questions.
+pub(super) const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
+pub(super) const CHECKS: &str = "/authzed.api.v1.PermissionsService/CheckBulkPermissions";
+pub(super) const RESOURCES: &str = "/authzed.api.v1.PermissionsService/LookupResources";
+pub(super) const SUBJECTS: &str = "/authzed.api.v1.PermissionsService/LookupSubjects";
+pub(super) const SCHEMA: &str = "/authzed.api.v1.SchemaService/ReflectSchema";
+
+/// One request, with its client's identity.
+pub(super) struct GrpcBackend {
+    services: Services,
+    key: RequireKey,
+    headers: HeaderMap,
+    extensions: Extensions,
+    /// The schema language of the store.
+    language: Language,
+    /// The model that decides, if it need not be the latest.
+    model: Option<NamedModel>,
+    /// The admission of the request when it arrived. It is valid for the first call only; each further call is admitted
+    /// again.
+    admitted: Mutex<Option<(CallInfo, RequestPermit)>>,
+}
+
+impl GrpcBackend {
+    /// Begins a request with these `headers` and its connection's `extensions`, if its key may make the call `first`.
+    pub(super) fn begin(
+        services: &Services,
+        key: &RequireKey,
+        headers: HeaderMap,
+        extensions: Extensions,
+        first: &str,
+    ) -> Result<Self, Status> {
+        let admitted = Mutex::new(Some(key.begin(&headers, &extensions, Method::at(first))?));
+        let (services, key, language) = (services.clone(), key.clone(), Language::Spicedb);
+        Ok(Self { services, key, headers, extensions, language, model: None, admitted })
+    }
+
+    /// Looks up the schema language of the store, and sets it, with the model that the request names.
+    pub(super) async fn in_language(self, languages: &LanguageLookup) -> Result<Self, DecisionError> {
+        let called = self.admitted.lock().as_ref().map(|(called, _)| called.clone());
+        let asked = StoreSelector::of_called(&metadata(&self.headers), called.as_ref());
+        let (language, store) = languages(&self.headers, asked).await.map_err(DecisionError::from)?;
+        let model = match language {
+            Language::Openfga => NamedModel::find(&self.headers, store)?,
+            Language::Spicedb => None,
+        };
+        Ok(Self { language, model, ..self })
+    }
+
+    /// Refuses a search that names a model: its pages would need lists that begin in the middle.
+    fn search_by_latest(&self) -> Result<(), DecisionError> {
+        const MESSAGE: &str = "this search always uses the latest model; omit the header \
+                               Openfga-Authorization-Model-Id, or use ListObjects or ListUsers of openfga.v1";
+        if self.model.is_some() { Err(DecisionError::new(Cause::Malformed, MESSAGE)) } else { Ok(()) }
+    }
+
+    /// The consistency of an answer. Clients of OpenFGA see all earlier writes, unless they ask for less.
+    pub(super) fn consistency(&self, freshness: &Freshness) -> wire::Consistency {
+        let says_nothing = !self.headers.contains_key(CONSISTENCY);
+        match freshness {
+            Freshness::Fast if self.language == Language::Openfga && says_nothing => consistency(&Freshness::Full),
+            freshness => consistency(freshness),
+        }
+    }
+
+    fn permissions(&self) -> PermissionsServiceClient<Services> {
+        // The services limit their answers already, so a second limit here has no use.
+        PermissionsServiceClient::new(self.services.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn openfga(&self) -> OpenFgaServiceClient<Services> {
+        OpenFgaServiceClient::new(self.services.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Makes the request for the call at `path` with this message.
+    pub(super) fn request<T>(&self, path: &str, message: T) -> Result<Request<T>, DecisionError> {
+        let method = Method::at(path);
+        let is_it =
+            |(called, _): &(CallInfo, _)| called.method.zip(method).is_some_and(|(a, b)| a.full_name == b.full_name);
+        let known = self.admitted.lock().take().filter(is_it);
+        let admitted = known.map_or_else(|| self.key.begin(&self.headers, &self.extensions, method), Ok);
+        let (called, admitted) = admitted.map_err(|status| unanswered(&status))?;
+        let mut request = Request::new(message);
+        *request.metadata_mut() = metadata(&self.headers);
+        request.extensions_mut().insert(called);
+        request.extensions_mut().insert(admitted);
+        // The services cannot see the client's connection.
+        if let Some(peer) = self.extensions.get::<PeerAddress>() {
+            request.extensions_mut().insert(*peer);
+        }
+        Ok(request)
+    }
+}
+
+impl Decide for GrpcBackend {
+    fn language(&self) -> Language {
+        self.language
+    }
+
+    fn fits(&self, given: &CaveatContext) -> Result<(), DecisionError> {
+        to_request_context(context(given).as_ref()).map(drop).map_err(DecisionError::from)
+    }
+
+    async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
+        if let Some(model) = &self.model {
+            let Answers { decisions, zookie } = model.check_all(self, vec![question], asking).await?;
+            let decision = decisions.into_iter().next();
+            let decision =
+                decision.unwrap_or_else(|| Err(DecisionError::unavailable("the question was not answered")))?;
+            return Ok(Answer { decision, zookie });
+        }
+        let message = wire::CheckPermissionRequest {
+            consistency: Some(self.consistency(&asking.freshness)),
+            resource: Some(from_object(&question.resource)),
+            permission: question.permission.to_string(),
+            subject: Some(from_subject(&question.subject)),
+            context: context(&question.context),
+            with_tracing: false,
+        };
+        let request = self.request(CHECK, message)?;
+        let answer = self.permissions().check_permission(request).await.map_err(|status| unanswered(&status))?;
+        let answer = answer.into_inner();
+        let decision = decision(answer.permissionship(), answer.partial_caveat_info)?;
+        Ok(Answer { decision, zookie: zookie(answer.checked_at) })
+    }
+
+    async fn check_all(
+        &self,
+        questions: Vec<CheckItem>,
+        asking: &QuestionContext<'_>,
+    ) -> Result<Answers, DecisionError> {
+        if let Some(model) = &self.model {
+            return model.check_all(self, questions, asking).await;
+        }
+        let item = |question: CheckItem| wire::CheckBulkPermissionsRequestItem {
+            resource: Some(from_object(&question.resource)),
+            permission: question.permission.to_string(),
+            subject: Some(from_subject(&question.subject)),
+            context: context(&question.context),
+        };
+        let message = wire::CheckBulkPermissionsRequest {
+            consistency: Some(self.consistency(&asking.freshness)),
+            items: questions.into_iter().map(item).collect(),
+            with_tracing: false,
+        };
+        let request = self.request(CHECKS, message)?;
+        let answer = self.permissions().check_bulk_permissions(request).await.map_err(|status| unanswered(&status))?;
+        let answer = answer.into_inner();
+        let judged = |pair: wire::CheckBulkPermissionsPair| match pair.response {
+            Some(PairResponse::Item(item)) => decision(item.permissionship(), item.partial_caveat_info),
+            Some(PairResponse::Error(error)) => {
+                let details = prost::Message::encode_to_vec(&error);
+                Err(unanswered(&Status::with_details(Code::from(error.code), error.message, details.into())))
+            }
+            None => Err(DecisionError::unavailable("a question was not answered")),
+        };
+        Ok(Answers { decisions: answer.pairs.into_iter().map(judged).collect(), zookie: zookie(answer.checked_at) })
+    }
+
+    async fn resources(
+        &self,
+        question: ResourceQuestion,
+        given: CaveatContext,
+        page: Page,
+        asking: &QuestionContext<'_>,
+    ) -> Result<FoundObjects, DecisionError> {
+        self.search_by_latest()?;
+        let message = wire::LookupResourcesRequest {
+            consistency: Some(self.consistency(&asking.freshness)),
+            resource_object_type: question.resource_type.to_string(),
+            permission: question.permission.to_string(),
+            subject: Some(from_subject(&question.subject)),
+            context: context(&given),
+            // A cursor is valid for one limit only, but here each page may have its own limit.
+            optional_limit: 0,
+            optional_cursor: page.token.map(|token| wire::Cursor { token }),
+            ..wire::LookupResourcesRequest::default()
+        };
+        let request = self.request(RESOURCES, message)?;
+        let answers = self.permissions().lookup_resources(request).await.map_err(|status| unanswered(&status))?;
+        let (mut answers, most) = (answers.into_inner(), page.limit.unwrap_or(PAGE).min(PAGE));
+        let (mut found, mut last) = (FoundObjects::default(), None);
+        for count in 0.. {
+            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
+            if count == most {
+                found.next = last;
+                break;
+            }
+            if answer.permissionship() == LookupPermissionship::HasPermission {
+                found.ids.push(id(&answer.resource_object_id)?);
+            }
+            last = answer.after_result_cursor.map(|cursor| cursor.token);
+            found.zookie = zookie(answer.looked_up_at);
+        }
+        Ok(found)
+    }
+
+    /// These lookups have no pages of their own. So each further page repeats the lookup at the state of the first, and
+    /// skips the results already returned. The token has their number, digests of the question and of these results, and
+    /// the zookie. If one of them has expired meanwhile, their number no longer tells where the next page begins.
+    async fn subjects(
+        &self,
+        question: SubjectQuestion,
+        given: CaveatContext,
+        page: Page,
+        asking: &QuestionContext<'_>,
+    ) -> Result<FoundObjects, DecisionError> {
+        self.search_by_latest()?;
+        let asked = format!("{}#{}@{} {given}", question.resource, question.permission, question.subject_type);
+        let digest = short(blake3::hash(asked.as_bytes()));
+        let (skipped, before, at) = match page.token.as_deref().map(|token| place(token, &digest)) {
+            None => (0, None, self.consistency(&asking.freshness)),
+            Some(Some((skipped, before, state))) => {
+                let state = wire::ZedToken { token: state.to_owned() };
+                let at = wire::Consistency { requirement: Some(Requirement::AtExactSnapshot(state)) };
+                (skipped, Some(before), at)
+            }
+            Some(None) => {
+                const MESSAGE: &str = "page.token belongs to another request; repeat the request that returned it, or start again \
+                     without it";
+                return Err(DecisionError::new(Cause::Malformed, MESSAGE));
+            }
+        };
+        let message = wire::LookupSubjectsRequest {
+            consistency: Some(at),
+            resource: Some(from_object(&question.resource)),
+            permission: question.permission.to_string(),
+            subject_object_type: question.subject_type.to_string(),
+            optional_subject_relation: question.subject_relation.map(|name| name.to_string()).unwrap_or_default(),
+            context: context(&given),
+            ..wire::LookupSubjectsRequest::default()
+        };
+        let request = self.request(SUBJECTS, message)?;
+        let answers = self.permissions().lookup_subjects(request).await.map_err(|status| unanswered(&status))?;
+        let (mut answers, most) = (answers.into_inner(), page.limit.unwrap_or(PAGE).min(PAGE));
+        let mut passed = blake3::Hasher::new();
+        for _ in 0..skipped {
+            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
+            pass(&mut passed, answer.subject.as_ref());
+        }
+        if before.is_some_and(|before| short(passed.finalize()) != before) {
+            const MESSAGE: &str = "access on an earlier page has expired; repeat the request without a token";
+            return Err(DecisionError::unavailable(MESSAGE));
+        }
+        let mut found = FoundObjects::default();
+        for count in 0_usize.. {
+            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
+            found.zookie = zookie(answer.looked_up_at);
+            if count == most {
+                let (until, before) = (skipped + count, short(passed.finalize()));
+                found.next = Some(format!("{until}.{digest}.{before}.{}", found.zookie));
+                break;
+            }
+            pass(&mut passed, answer.subject.as_ref());
+            let Some(subject) = answer.subject else { continue };
+            if subject.permissionship() != LookupPermissionship::HasPermission {
+                continue;
+            }
+            let id = id(&subject.subject_object_id)?;
+            if id.is_wildcard() {
+                let but = answer.excluded_subjects.iter().map(|excluded| self::id(&excluded.subject_object_id));
+                found.everybody_but = Some(but.collect::<Result<_, _>>()?);
+            } else {
+                found.ids.push(id);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn permissions(
+        &self,
+        of: &TypeName,
+        asking: &QuestionContext<'_>,
+    ) -> Result<Vec<RelationName>, DecisionError> {
+        if let Some(model) = &self.model {
+            return model.relations(self, of).await;
+        }
+        let message = wire::ReflectSchemaRequest {
+            consistency: Some(self.consistency(&asking.freshness)),
+            // The filter matches by prefix.
+            optional_filters: vec![wire::ReflectionSchemaFilter {
+                optional_definition_name_filter: of.to_string(),
+                ..wire::ReflectionSchemaFilter::default()
+            }],
+        };
+        let request = self.request(SCHEMA, message)?;
+        let mut schemas = SchemaServiceClient::new(self.services.clone()).max_decoding_message_size(usize::MAX);
+        let answer = schemas.reflect_schema(request).await.map_err(|status| unanswered(&status))?;
+        let definition = answer.into_inner().definitions.into_iter().find(|definition| definition.name == of.as_str());
+        let Some(definition) = definition else { return Ok(Vec::new()) };
+        let mut names: Vec<String> = definition.permissions.into_iter().map(|permission| permission.name).collect();
+        if names.is_empty() || self.language == Language::Openfga {
+            names.extend(definition.relations.into_iter().map(|relation| relation.name));
+        }
+        let name =
+            |name: &String| RelationName::kept(name).map_err(|error| DecisionError::unavailable(error.to_string()));
+        names.iter().map(name).collect()
+    }
+}
+
+/// The number of results before the page of a token, their digest, and the zookie, if the token belongs to the question
+/// with this digest.
+fn place<'t>(token: &'t str, digest: &str) -> Option<(usize, &'t str, &'t str)> {
+    let (skipped, rest) = token.split_once('.')?;
+    let (of, rest) = rest.split_once('.')?;
+    let (before, zookie) = rest.split_once('.')?;
+    (of == digest).then_some((skipped.parse().ok()?, before, zookie))
+}
+
+/// Adds a result to the digest of all before the next page.
+fn pass(passed: &mut blake3::Hasher, subject: Option<&wire::ResolvedSubject>) {
+    // No id has a zero byte.
+    passed.update(subject.map_or("", |subject| subject.subject_object_id.as_str()).as_bytes()).update(&[0]);
+}
+
+/// The form of a digest in a token.
+fn short(hash: blake3::Hash) -> String {
+    hash.to_hex()[..16].to_owned()
+}
+
+fn consistency(freshness: &Freshness) -> wire::Consistency {
+    let requirement = match freshness {
+        Freshness::Fast => Requirement::MinimizeLatency(true),
+        Freshness::AtLeast(token) => Requirement::AtLeastAsFresh(wire::ZedToken { token: token.clone() }),
+        Freshness::Full => Requirement::FullyConsistent(true),
+    };
+    wire::Consistency { requirement: Some(requirement) }
+}
+
+pub(super) fn context(context: &CaveatContext) -> Option<Struct> {
+    (!context.is_empty()).then(|| from_context(context))
+}
+
+fn id(text: &str) -> Result<ObjectId, DecisionError> {
+    ObjectId::kept(text).map_err(|error| DecisionError::unavailable(error.to_string()))
+}
+
+fn zookie(token: Option<wire::ZedToken>) -> String {
+    token.map(|token| token.token).unwrap_or_default()
+}
+
+/// Converts a result to a decision. Only a full permission becomes an allow.
+fn decision(found: Permissionship, partial: Option<PartialCaveatInfo>) -> Result<Decision, DecisionError> {
+    let unknown = || DecisionError::unavailable("a question was answered without a decision");
+    to_decision(found, partial.as_ref()).ok_or_else(unknown)
+}
+
+// The meaning of a failed call for clients of another protocol.
+
+/// The reason why a question has no answer, from the status of the call.
+pub(super) fn unanswered(status: &Status) -> DecisionError {
+    let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+    let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
+    let cause = Cause::of_call(status.code(), &reason);
+    DecisionError { cause, message: status.message().to_owned(), retry_after }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Error, ErrorCode};
+
+    use super::*;
+    use crate::to_status;
+
+    /// An edge, which has the errors themselves, must answer the same as a node, which sees only their statuses.
+    #[test]
+    fn a_status_says_what_its_error_would() {
+        use ErrorCode as E;
+        for code in [
+            E::InvalidArgument,
+            E::SchemaNotFound,
+            E::UnknownDefinition,
+            E::UnknownRelation,
+            E::NotAPermission,
+            E::UnknownCaveat,
+            E::CaveatEvaluation,
+            E::CaveatParameterType,
+            E::InvalidSubjectType,
+            E::WildcardNotAllowed,
+            E::TooManyChecks,
+            E::InvalidCursor,
+            E::InvalidZookie,
+            E::ZookieFromFuture,
+            E::RevisionExpired,
+            E::BelowFloor,
+            E::Unsupported,
+            E::UnknownSchemaVersion,
+            E::UnknownStore,
+            E::StoreGone,
+            E::DepthExceeded,
+            E::WrongState,
+            E::Unauthenticated,
+            E::PermissionDenied,
+            E::ScopeMissing,
+            E::Unavailable,
+            E::DeadlineExceeded,
+            E::ResourceExhausted,
+            E::RateLimited,
+            E::Internal,
+        ] {
+            assert_eq!(unanswered(&to_status(Error::new(code, "why"))).cause, Cause::of(code), "{code:?}");
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! Passes requests from HTTP to the gRPC services of this process, and their answers back.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use parking_lot::Mutex;
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+use quorate_runtime::security::ConnectionHandle;
+use quorate_runtime::telemetry::TRACEPARENT;
+use tonic::client::Grpc;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+use tonic::{Code, Status, Streaming};
+use tonic_types::{ErrorDetails, StatusExt as _};
+
+use super::body::RequestMessage;
+use super::router::GatewayCall;
+use super::{body, json};
+use crate::audit::PeerAddress;
+use crate::auth::RequireKey;
+use crate::methods::CallInfo;
+use crate::middleware::{GatewayMiddleware, WithMiddleware};
+use crate::openfga;
+use crate::quotas::{MemoryBudget, MemoryShare, RequestPermit};
+use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
+
+/// Headers of a request that are passed to the services under the same name.
+const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", TRACEPARENT];
+/// Headers with this prefix are passed on, too, in requests and in answers.
+const OWN_PREFIX: &str = "quorate-";
+/// The prefix of headers for all other metadata.
+const METADATA_PREFIX: &str = "grpc-metadata-";
+
+/// The messages of a request; an error in it ends the call.
+type RequestMessages = BoxStream<'static, Result<RequestMessage, Status>>;
+
+/// The services, behind their middleware.
+pub(super) type Services = WithMiddleware<GatewayMiddleware, Routes>;
+
+/// Passes requests on to these services.
+#[derive(Clone)]
+pub(super) struct Gateway {
+    services: Services,
+    key: RequireKey,
+    memory: MemoryBudget,
+}
+
+impl Gateway {
+    /// Creates a gateway to `services`, which check the key themselves. Nothing is read from a client without a key.
+    pub(super) fn new(services: Services, key: RequireKey) -> Self {
+        Self { services, key, memory: MemoryBudget::default() }
+    }
+
+    /// Answers one request.
+    pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {
+        let (mut parts, body) = request.into_parts();
+        introduce(&mut parts);
+        let fault = BodyError::default();
+        let (admitted, questions) = match self.questions(&method, &parts, body, &fault).await {
+            Ok(begun) => begun,
+            Err(status) => {
+                let mut refusal = last(refuse(&status));
+                refusal.headers_mut().extend(parts.headers.remove(REQUEST_ID).map(|id| (REQUEST_ID, id)));
+                return refusal;
+            }
+        };
+        let answer = self.call(&method, &parts, admitted, questions).await;
+        if let Some(fault) = fault.lock().take() {
+            return last(refuse(&blame(fault, answer.err())));
+        }
+        if method.descriptor.is_server_streaming() { stream(answer).await } else { single(answer).await }
+    }
+
+    /// Answers a request in the format of another protocol: `parse` makes the message from its body.
+    pub(super) async fn ask(
+        &self,
+        method: &GatewayCall,
+        parts: &Parts,
+        body: Body,
+        parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
+    ) -> Result<ResponseMessages, Status> {
+        self.key.await_issuer(&parts.headers).await;
+        let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
+        let question = body::one_as(method.descriptor.input(), body, &self.memory, parse).await?;
+        self.call(method, parts, admitted, stream::iter([Ok(question)]).boxed()).await
+    }
+
+    /// The messages of the body, for a client with a key and within its limits. A single message must be complete
+    /// before the call begins.
+    async fn questions(
+        &self,
+        method: &GatewayCall,
+        parts: &Parts,
+        body: Body,
+        fault: &BodyError,
+    ) -> Result<((CallInfo, RequestPermit), RequestMessages), Status> {
+        self.key.await_issuer(&parts.headers).await;
+        let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
+        let message = method.descriptor.input();
+        if method.descriptor.is_client_streaming() {
+            let fault = Arc::clone(fault);
+            let note = move |status: &Status| *fault.lock() = Some(status.clone());
+            return Ok((admitted, body::many(message, body, &self.memory).inspect_err(note).boxed()));
+        }
+        let question = body::one(message, body, &self.memory).await?;
+        Ok((admitted, stream::iter([Ok(question)]).boxed()))
+    }
+
+    /// Calls the service. Every call has a stream of requests and one of answers here, as in the underlying protocol.
+    async fn call(
+        &self,
+        method: &GatewayCall,
+        parts: &Parts,
+        (called, admitted): (CallInfo, RequestPermit),
+        questions: RequestMessages,
+    ) -> Result<ResponseMessages, Status> {
+        let mut request = tonic::Request::new(questions);
+        *request.metadata_mut() = metadata(&parts.headers);
+        request.extensions_mut().insert(admitted);
+        request.extensions_mut().insert(called);
+        // The services cannot see the client's connection.
+        if let Some(peer) = parts.extensions.get::<PeerAddress>() {
+            request.extensions_mut().insert(*peer);
+        }
+        let codec = DynamicCodec { answer: method.descriptor.output() };
+        // The services limit their answers already, so a second limit here has no use.
+        let mut services = Grpc::new(self.services.clone()).max_decoding_message_size(usize::MAX);
+        let never = |error: Infallible| match error {};
+        services.ready().await.unwrap_or_else(never);
+        let response = services.streaming(request, method.grpc_path.clone(), codec).await?;
+        let headers = answer_headers(response.metadata());
+        Ok(ResponseMessages { headers, messages: response.into_inner() })
+    }
+}
+
+/// Gives a request its id, and the client's address for the services.
+pub(super) fn introduce(parts: &mut Parts) {
+    // Chosen here, so that requests refused before the services have an id, too.
+    parts.headers.insert(REQUEST_ID, choose_id(&parts.headers));
+    if let Some(from) = parts.extensions.get::<ConnectionHandle>().map(ConnectionHandle::from) {
+        parts.extensions.insert(PeerAddress(from));
+    }
+}
+
+/// The one answer of a call that does not stream.
+async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
+    let text = async {
+        let mut answer = answer?;
+        let message = answer.messages.message().await?;
+        let message = message.ok_or_else(|| Status::internal("a call ended without an answer"))?;
+        Ok::<_, Status>((answer.headers, json::write(&message)?))
+    };
+    match text.await {
+        Ok((headers, text)) => respond(StatusCode::OK, headers, Body::from(text)),
+        Err(status) => refuse(&status),
+    }
+}
+
+/// Writes a line for each answer: `{"result": …}`, and `{"error": …}` as the last one if the call fails. If it fails
+/// before the first answer, the HTTP code is an error, too.
+async fn stream(answer: Result<ResponseMessages, Status>) -> Response<Body> {
+    let first = async {
+        let mut answer = answer?;
+        let first = answer.messages.message().await?;
+        Ok::<_, Status>((answer, first))
+    };
+    match first.await {
+        Ok((answer, Some(first))) => {
+            let messages = stream::iter([Ok(first)]).chain(answer.messages);
+            let lines = messages.map(line).scan(false, |over, line| {
+                let more = !std::mem::replace(over, line.is_err());
+                let text = line.unwrap_or_else(|error| error);
+                std::future::ready(more.then_some(Ok::<_, Infallible>(text)))
+            });
+            respond(StatusCode::OK, answer.headers, Body::from_stream(lines))
+        }
+        Ok((answer, None)) => respond(StatusCode::OK, answer.headers, Body::empty()),
+        Err(status) => {
+            let (code, headers) = (json::http_code(status.code()), answer_headers(status.metadata()));
+            respond(code, headers, Body::from(error_line(&status)))
+        }
+    }
+}
+
+/// The line of an answer, or of an error, which is the last line.
+fn line(message: Result<DynamicMessage, Status>) -> Result<Vec<u8>, Vec<u8>> {
+    match message.and_then(|message| json::write(&message)) {
+        Ok(text) => Ok([&br#"{"result":"#[..], &text, b"}\n"].concat()),
+        Err(status) => Err(error_line(&status)),
+    }
+}
+
+fn error_line(status: &Status) -> Vec<u8> {
+    [&br#"{"error":"#[..], &json::write_status(status), b"}\n"].concat()
+}
+
+/// The answer to a request that failed.
+pub(crate) fn refuse(status: &Status) -> Response<Body> {
+    refuse_with(status, json::http_code(status.code()), json::write_status(status))
+}
+
+/// Like [`refuse`], with another code and text.
+pub(super) fn refuse_with(status: &Status, code: StatusCode, text: Vec<u8>) -> Response<Body> {
+    let mut response = respond(code, answer_headers(status.metadata()), Body::from(text));
+    if status.code() == Code::Unauthenticated {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    if let Some(wait) = status.get_details_retry_info().and_then(|info| info.retry_delay) {
+        let seconds = wait.as_millis().div_ceil(1_000);
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds as u64));
+    }
+    response
+}
+
+/// The last answer on its connection. The rest of the request may still arrive, so the server closes the connection. It
+/// must announce that, or the client would send its next request on it.
+pub(super) fn last(mut response: Response<Body>) -> Response<Body> {
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+/// The answer of a service, as a stream.
+pub(super) struct ResponseMessages {
+    pub(super) headers: HeaderMap,
+    pub(super) messages: Streaming<DynamicMessage>,
+}
+
+/// The error in a body of several messages. The service only knows that the stream was interrupted.
+type BodyError = Arc<Mutex<Option<Status>>>;
+
+/// Adds the details of the service's answer to the `fault` in a request: an import may have loaded a part.
+fn blame(fault: Status, answered: Option<Status>) -> Status {
+    let Some(known) = answered.and_then(|status| status.get_details_error_info()) else { return fault };
+    let reason = match fault.code() {
+        Code::InvalidArgument => "INVALID_ARGUMENT",
+        Code::OutOfRange => "OUT_OF_RANGE",
+        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        _ => "CANCELLED",
+    };
+    let details = ErrorDetails::with_error_info(reason, known.domain, known.metadata);
+    Status::with_error_details(fault.code(), fault.message(), details)
+}
+
+/// The headers that are meant for the services.
+pub(super) fn metadata(headers: &HeaderMap) -> MetadataMap {
+    let mut passed = HeaderMap::new();
+    for (name, value) in headers {
+        let name = name.as_str();
+        let inner = name.strip_prefix(METADATA_PREFIX);
+        if let Some(inner) = inner.filter(|inner| !inner.starts_with("grpc-") && !PASSED_ON.contains(inner)) {
+            if let Ok(inner) = HeaderName::try_from(inner) {
+                passed.append(inner, value.clone());
+            }
+        } else if (PASSED_ON.contains(&name) || name.starts_with(OWN_PREFIX))
+            && let Ok(name) = HeaderName::try_from(name)
+        {
+            passed.append(name, value.clone());
+        }
+    }
+    MetadataMap::from_headers(passed)
+}
+
+/// The headers of an answer that are meant for the client.
+pub(super) fn answer_headers(metadata: &MetadataMap) -> HeaderMap {
+    let mut headers = metadata.clone().into_headers();
+    let unwanted = |name: &HeaderName| {
+        name != REQUEST_ID
+            && !name.as_str().starts_with(OWN_PREFIX)
+            && ![openfga::MODEL, openfga::STORE].contains(&name.as_str())
+    };
+    for name in headers.keys().filter(|name| unwanted(name)).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+    headers
+}
+
+/// An answer in JSON.
+pub(super) fn respond(code: StatusCode, headers: HeaderMap, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = code;
+    *response.headers_mut() = headers;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+// Messages between the gateway and the services of this process: dynamic on this side, generated on the other.
+//
+// An interrupted or invalid body is an item too: it ends the call as a broken connection would, so that half a request
+// is never taken for a whole one.
+
+/// Sends any message, and receives messages of one kind.
+#[derive(Debug, Clone)]
+pub(super) struct DynamicCodec {
+    pub(super) answer: MessageDescriptor,
+}
+
+impl Codec for DynamicCodec {
+    type Encode = Result<RequestMessage, Status>;
+    type Decode = DynamicMessage;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        self.clone()
+    }
+
+    fn decoder(&mut self) -> Self {
+        self.clone()
+    }
+}
+
+impl Encoder for DynamicCodec {
+    type Item = Result<RequestMessage, Status>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Self::Item, bytes: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message?.message.encode(bytes).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl Decoder for DynamicCodec {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
+        let message = DynamicMessage::decode(self.answer.clone(), bytes);
+        message.map(Some).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_become_metadata() {
+        let cases = [
+            ("authorization", Some("authorization")),
+            ("grpc-timeout", Some("grpc-timeout")),
+            ("x-request-id", Some("x-request-id")),
+            ("traceparent", Some("traceparent")),
+            ("quorate-max-lag", Some("quorate-max-lag")),
+            ("grpc-metadata-io.spicedb.requestdebuginfo", Some("io.spicedb.requestdebuginfo")),
+            ("grpc-metadata-authorization", None),
+            ("grpc-metadata-grpc-encoding", None),
+            ("grpc-metadata-", None),
+            ("grpc-encoding", None),
+            ("cookie", None),
+        ];
+        for (header, expected) in cases {
+            let mut headers = HeaderMap::new();
+            headers.insert(HeaderName::from_static(header), HeaderValue::from_static("value"));
+            let passed = metadata(&headers).into_headers();
+            let names: Vec<&str> = passed.keys().map(HeaderName::as_str).collect();
+            assert_eq!(names, Vec::from_iter(expected), "{header}");
+        }
+    }
+
+    #[test]
+    fn an_answer_has_our_headers_and_no_others() {
+        let mut metadata = MetadataMap::new();
+        for name in ["x-request-id", "quorate-consistency-raised", "grpc-encoding", "date"] {
+            metadata.insert(name, "value".parse().expect("text"));
+        }
+        let headers = answer_headers(&metadata);
+        let mut names: Vec<&str> = headers.keys().map(HeaderName::as_str).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["quorate-consistency-raised", "x-request-id"]);
+    }
+}

@@ -1,0 +1,131 @@
+//! The monitoring endpoint: metrics, liveness and readiness. Plain HTTP without a key: no answer contains an object or
+//! a subject.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::routing::get;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use quorate_core::model::Revision;
+use quorate_runtime::clock::wall_clock;
+use quorate_runtime::telemetry::{METRICS, MemberLabels, PartLabels, PositionLabels, RoleLabels, seconds};
+use quorate_service::{ClusterAdmin, ClusterStatus, NodeState, SourceHealth, SourceSummary};
+use tokio::sync::watch;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The routes for monitoring `node`.
+pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<bool>) -> Router {
+    let (ready, asked) = (readiness.clone(), Arc::clone(&node));
+    let metrics = move || {
+        let (node, readiness) = (Arc::clone(&node), readiness.clone());
+        async move {
+            let is_ready = *readiness.borrow();
+            observe(node.as_ref(), is_ready).await;
+            respond(StatusCode::OK, OPEN_METRICS, METRICS.render())
+        }
+    };
+    let readyz = move || {
+        let (node, is_ready) = (Arc::clone(&asked), *ready.borrow());
+        async move {
+            let (code, mut text) = match is_ready {
+                true => (StatusCode::OK, "ready\n".to_owned()),
+                false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned()),
+            };
+            for warning in node.status().await.map(|status| status.warnings).unwrap_or_default() {
+                text.push_str(&format!("warning: {}\n", warning.text));
+            }
+            respond(code, TEXT, text)
+        }
+    };
+    Router::new()
+        .route("/metrics", get(metrics))
+        // A node that can no longer keep its guarantees stops by itself, so any answer means that it is alive.
+        .route("/healthz", get(async || respond(StatusCode::OK, TEXT, "alive\n".to_owned())))
+        .route("/readyz", get(readyz))
+}
+
+fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+/// Sets the metrics that are current values.
+async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
+    METRICS.ready.set(i64::from(is_ready));
+    let Ok(status) = node.status().await else { return };
+    let role = role_name(status.state);
+    for known in ROLES {
+        METRICS.role.get_or_create(&RoleLabels { role: known }).set(i64::from(known == role));
+    }
+    METRICS.term.set(gauge(status.term));
+    METRICS.feature_level.set(status.feature_level.map_or(0, |level| i64::from(level.number())));
+    METRICS.leader_known.set(i64::from(status.leader_id.is_some()));
+    for (position, at) in positions(&status) {
+        METRICS.position.get_or_create(&PositionLabels { position }).set(gauge(at.index()));
+    }
+    // Removes old values, of a time as the leader or of removed members.
+    METRICS.member_lag.clear();
+    for member in &status.members {
+        if let Some(matched) = member.matched {
+            let lag = status.last_log.index().saturating_sub(matched.index());
+            METRICS.member_lag.get_or_create(&MemberLabels { member: member.node_id }).set(gauge(lag));
+        }
+    }
+    // An unknown age must not appear as 0.
+    METRICS.state_age.set(status.state_age.map_or(f64::NAN, seconds));
+    for (part, bytes) in [
+        ("memtables", status.store.memtables),
+        ("block_cache", status.store.block_cache),
+        ("files", status.store.files),
+        ("pending_compaction", status.store.pending_compaction),
+        ("graph", status.store.graph),
+    ] {
+        METRICS.store_bytes.get_or_create(&PartLabels { part }).set(gauge(bytes));
+    }
+    METRICS.graph_relationships.set(gauge(status.store.graph_relationships));
+    let SourceSummary { health, findings } = node.source_summary();
+    for state in SourceHealth::ALL {
+        METRICS.sources.set(state.name(), gauge(health.get(&state).copied().unwrap_or_default()));
+    }
+    METRICS.sources.unconfirmed.set(gauge(findings.unconfirmed));
+    METRICS.sources.differences.set(gauge(findings.differences));
+    let compared = Some(findings.compared_at).filter(|at| *at > 0);
+    let age = compared.map(|at| Duration::from_millis(wall_clock().0.saturating_sub(at)));
+    METRICS.sources.comparison_age.set(age.map_or(f64::NAN, seconds));
+}
+
+fn gauge(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+fn positions(status: &ClusterStatus) -> [(&'static str, Revision); 6] {
+    [
+        ("log", status.last_log),
+        ("committed", status.committed),
+        ("applied", status.applied),
+        ("snapshot", status.snapshot),
+        ("purged", status.purged),
+        ("oldest", status.oldest),
+    ]
+}
+
+const ROLES: [&str; 7] = ["waiting", "learner", "follower", "candidate", "leader", "faulted", "removed"];
+
+fn role_name(state: NodeState) -> &'static str {
+    match state {
+        NodeState::Waiting => "waiting",
+        NodeState::Learner => "learner",
+        NodeState::Follower => "follower",
+        NodeState::Candidate => "candidate",
+        NodeState::Leader => "leader",
+        NodeState::Faulted => "faulted",
+        NodeState::Removed => "removed",
+    }
+}

@@ -1,0 +1,291 @@
+//! Questions: checks, lists, trees.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use quorate_core::model::{Error, KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
+use quorate_runtime::request_attributes::note_what;
+use quorate_service::openfga::{CheckQuery, ModelAnswer, OpenfgaError, QueryOptions};
+use quorate_service::{Call, Consistency, ResourceQuestion, Services, SubjectQuestion};
+use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
+use quorate_wire::openfga::v1::{
+    BatchCheckItem, BatchCheckRequest, BatchCheckResponse, BatchCheckSingleResult, CheckError, CheckRequest,
+    CheckRequestTupleKey, CheckResponse, ContextualTupleKeys, ErrorCode, ExpandRequest, ExpandResponse,
+    InternalErrorCode, ListObjectsRequest, ListObjectsResponse, ListUsersRequest, ListUsersResponse,
+    StreamedListObjectsRequest, StreamedListObjectsResponse, UsersetTree, check_error,
+};
+use serde_json::json;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::convert::{
+    from_tree, from_user, invalid, to_contextual, to_contextual_list, to_question, to_request_context,
+};
+use super::error_codes::{RequestKind, from_error, refuse};
+use super::request_context::{consistency, judged, model, reach};
+use super::{ErrorNumber, names, number_of};
+use crate::audit::summary;
+use crate::key_binding::binding;
+
+const CHECKS: usize = 50;
+/// The maximum size of the names in a list that is sent as one message.
+const LIST_BYTES: usize = limits::MESSAGE_BYTES;
+const TOO_LONG: &str = "there are more objects than one answer can hold; use StreamedListObjects";
+
+fn refuse_question(problem: OpenfgaError) -> Status {
+    RequestKind::Question.refuse(problem)
+}
+
+fn refuse_list(problem: OpenfgaError) -> Status {
+    RequestKind::List.refuse(problem)
+}
+
+/// The terms of a question whose contextual tuples are in a message of their own.
+fn terms(
+    consistency: Consistency,
+    model_id: &str,
+    tuples: Option<ContextualTupleKeys>,
+    context: Option<&prost_types::Struct>,
+) -> Result<QueryOptions, Status> {
+    Ok(QueryOptions {
+        model: model(model_id)?,
+        consistency,
+        contextual: to_contextual(tuples)?,
+        context: to_request_context(context)?,
+    })
+}
+
+pub(super) async fn check(
+    services: &Arc<Services>,
+    request: Request<CheckRequest>,
+) -> Result<Response<CheckResponse>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let CheckRequestTupleKey { user, relation, object } = message.tuple_key.unwrap_or_default();
+    let question = to_question(&object, &relation, &user)?;
+    let (tuples, context) = (message.contextual_tuples, message.context.as_ref());
+    let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
+    note_what(|| json!({ "check": question.to_string() }));
+    binding.require(&question.resource.object_type).map_err(from_error)?;
+    let answer = services.openfga().check(call, terms, question).await.map_err(refuse_question)?;
+    Ok(judged(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
+}
+
+pub(super) async fn batch_check(
+    services: &Arc<Services>,
+    request: Request<BatchCheckRequest>,
+) -> Result<Response<BatchCheckResponse>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
+    judge_ids(&checks)?;
+    let model = model(&authorization_model_id)?;
+    let (mut results, mut ids, mut questions) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for item in checks {
+        let id = item.correlation_id.clone();
+        // An error in one question does not affect the others.
+        match to_asked(item) {
+            Ok(question) => {
+                ids.push(id);
+                questions.push(question);
+            }
+            Err(status) => _ = results.insert(id, failed(&status)),
+        }
+    }
+    note_what(|| {
+        let mut asked = summary::TruncatedList::default();
+        questions.iter().for_each(|it| asked.add(|| it.key.to_string()));
+        asked.to_value("checks")
+    });
+    binding.require_all(questions.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
+    let answer = services.openfga().check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
+    Ok(judged(answer, |answers| {
+        let answers = answers.into_iter().map(|answer| match answer {
+            Ok(allowed) => BatchCheckSingleResult { check_result: Some(CheckResult::Allowed(allowed)) },
+            Err(problem) => failed(&refuse_question(problem)),
+        });
+        results.extend(ids.into_iter().zip(answers));
+        BatchCheckResponse { result: results }
+    }))
+}
+
+/// Checks that each question has an id, by which clients find its result.
+fn judge_ids(checks: &[BatchCheckItem]) -> Result<(), Status> {
+    if checks.len() > CHECKS {
+        let count = checks.len();
+        return Err(invalid(format!("batchCheck received {count} checks, the maximum allowed is {CHECKS}")));
+    }
+    let mut seen = HashSet::new();
+    match checks.iter().find(|item| !seen.insert(item.correlation_id.as_str())) {
+        Some(twice) => Err(invalid(format!("received duplicate correlation id: {}", twice.correlation_id))),
+        None => Ok(()),
+    }
+}
+
+fn to_asked(item: BatchCheckItem) -> Result<CheckQuery, Status> {
+    let CheckRequestTupleKey { user, relation, object } = item.tuple_key.unwrap_or_default();
+    Ok(CheckQuery {
+        key: to_question(&object, &relation, &user)?,
+        contextual: to_contextual(item.contextual_tuples)?,
+        context: to_request_context(item.context.as_ref())?,
+    })
+}
+
+/// The result of a question that could not be answered.
+fn failed(status: &Status) -> BatchCheckSingleResult {
+    let number = number_of(status);
+    let code = match (input(number), internal(number)) {
+        (Some(input), _) => check_error::Code::InputError(input.into()),
+        (None, internal) => {
+            check_error::Code::InternalError(internal.unwrap_or(InternalErrorCode::InternalError).into())
+        }
+    };
+    let error = CheckError { message: status.message().to_owned(), code: Some(code) };
+    BatchCheckSingleResult { check_result: Some(CheckResult::Error(error)) }
+}
+
+fn input(number: ErrorNumber) -> Option<ErrorCode> {
+    ErrorCode::from_str_name(number.shown().code)
+}
+
+fn internal(number: ErrorNumber) -> Option<InternalErrorCode> {
+    InternalErrorCode::from_str_name(number.shown().code)
+}
+
+pub(super) async fn expand(
+    services: &Arc<Services>,
+    request: Request<ExpandRequest>,
+) -> Result<Response<ExpandResponse>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let key = message.tuple_key.unwrap_or_default();
+    if key.object.is_empty() || key.relation.is_empty() {
+        const MISSING: &str = "Invalid input. Make sure you provide an object and a relation";
+        return Err(refuse(ErrorCode::InvalidExpandInput, MISSING));
+    }
+    let object = names::object(&key.object).map_err(|error| invalid(error.to_string()))?;
+    let relation = names::relation(&key.relation).map_err(|error| invalid(error.to_string()))?;
+    let (model_id, tuples) = (&message.authorization_model_id, message.contextual_tuples);
+    let terms = terms(consistency, model_id, tuples, None)?;
+    note_what(|| json!({ "expand": format!("{object}#{relation}") }));
+    // The tree has one level: it shows relationships of this object alone.
+    binding.require(&object.object_type).map_err(from_error)?;
+    let answer = services.openfga().expand(call, terms, object, relation).await;
+    let answer = answer.map_err(|problem| RequestKind::Tree.refuse(problem))?;
+    Ok(judged(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
+}
+
+/// A stream of found objects from the services.
+type ObjectStream = ModelAnswer<tokio::sync::mpsc::Receiver<Result<Vec<ObjectId>, Error>>>;
+
+async fn find_objects(
+    services: &Arc<Services>,
+    call: Call,
+    binding: &KeyBinding,
+    consistency: Consistency,
+    message: StreamedListObjectsRequest,
+) -> Result<(ObjectStream, TypeName), Status> {
+    let of = |error: quorate_core::model::NameError| invalid(error.to_string());
+    let subject = names::user(&message.user).map_err(|error| invalid(format!("invalid 'user' value: {error}")))?;
+    let question = ResourceQuestion {
+        resource_type: TypeName::kept(&message.r#type).map_err(of)?,
+        permission: RelationName::kept(&message.relation).map_err(of)?,
+        subject,
+    };
+    let (tuples, context) = (message.contextual_tuples, message.context.as_ref());
+    let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
+    note_what(|| summary::resources(&question));
+    binding.require(&question.resource_type).map_err(from_error)?;
+    let object_type = question.resource_type.clone();
+    let found = services.openfga().list_objects(call, terms, question).await.map_err(refuse_list)?;
+    Ok((found, object_type))
+}
+
+fn objects(
+    found: tokio::sync::mpsc::Receiver<Result<Vec<ObjectId>, Error>>,
+    of: TypeName,
+) -> impl Stream<Item = Result<String, Status>> {
+    ReceiverStream::new(found).flat_map(move |batch| {
+        stream::iter(match batch {
+            Ok(ids) => ids.into_iter().map(|id| Ok(format!("{of}:{id}"))).collect(),
+            Err(error) => vec![Err(refuse_list(error.into()))],
+        })
+    })
+}
+
+/// All objects, or an error: a truncated list would look complete.
+pub(super) async fn list_objects(
+    services: &Arc<Services>,
+    request: Request<ListObjectsRequest>,
+) -> Result<Response<ListObjectsResponse>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let message = StreamedListObjectsRequest {
+        store_id: message.store_id,
+        authorization_model_id: message.authorization_model_id,
+        r#type: message.r#type,
+        relation: message.relation,
+        user: message.user,
+        contextual_tuples: message.contextual_tuples,
+        context: message.context,
+        consistency: message.consistency,
+    };
+    let (ModelAnswer { value, model, zookie }, of) =
+        find_objects(services, call, &binding, consistency, message).await?;
+    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut found = std::pin::pin!(objects(value, of));
+    while let Some(object) = found.try_next().await? {
+        bytes += object.len();
+        if bytes > LIST_BYTES {
+            return Err(refuse(ErrorCode::ExceededEntityLimit, TOO_LONG));
+        }
+        all.push(object);
+    }
+    Ok(judged(ModelAnswer { value: all, model, zookie }, |objects| ListObjectsResponse { objects }))
+}
+
+pub(super) async fn stream_objects(
+    services: &Arc<Services>,
+    request: Request<StreamedListObjectsRequest>,
+) -> Result<Response<BoxStream<'static, Result<StreamedListObjectsResponse, Status>>>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let (found, of) = find_objects(services, call, &binding, consistency, message).await?;
+    Ok(judged(found, |found| objects(found, of).map_ok(|object| StreamedListObjectsResponse { object }).boxed()))
+}
+
+pub(super) async fn list_users(
+    services: &Arc<Services>,
+    request: Request<ListUsersRequest>,
+) -> Result<Response<ListUsersResponse>, Status> {
+    let consistency = consistency(request.metadata(), request.get_ref().consistency);
+    let binding = binding(&request);
+    let (call, message) = reach(services, request).await?;
+    let of = |error: quorate_core::model::NameError| invalid(error.to_string());
+    let (object, filter) = (message.object.unwrap_or_default(), message.user_filters.into_iter().next());
+    let filter = filter.unwrap_or_default();
+    let relation = Some(filter.relation).filter(|relation| !relation.is_empty());
+    let question = SubjectQuestion {
+        resource: ObjectRef::kept(&object.r#type, &object.id).map_err(of)?,
+        permission: RelationName::kept(&message.relation).map_err(of)?,
+        subject_type: TypeName::kept(&filter.r#type).map_err(of)?,
+        subject_relation: relation.map(|relation| RelationName::kept(&relation)).transpose().map_err(of)?,
+    };
+    let terms = QueryOptions {
+        model: model(&message.authorization_model_id)?,
+        consistency,
+        contextual: to_contextual_list(message.contextual_tuples)?,
+        context: to_request_context(message.context.as_ref())?,
+    };
+    note_what(|| summary::subjects(&question));
+    binding.require(&question.resource.object_type).map_err(from_error)?;
+    let answer = services.openfga().list_users(call, terms, question).await.map_err(refuse_list)?;
+    Ok(judged(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
+}

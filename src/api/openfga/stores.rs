@@ -1,0 +1,126 @@
+//! Stores and their models.
+
+use std::sync::Arc;
+
+use quorate_core::model::{ModelUlid, StoreUlid};
+use quorate_runtime::request_attributes::note_what;
+use quorate_service::Services;
+use quorate_service::openfga::{ListStores, ModelAnswer, Store};
+use quorate_wire::openfga::v1::{
+    CreateStoreRequest, CreateStoreResponse, DeleteStoreRequest, DeleteStoreResponse, GetStoreRequest,
+    GetStoreResponse, ListStoresRequest, ListStoresResponse, ReadAuthorizationModelRequest,
+    ReadAuthorizationModelResponse, ReadAuthorizationModelsRequest, ReadAuthorizationModelsResponse,
+    Store as StoreMessage, WriteAuthorizationModelRequest, WriteAuthorizationModelResponse,
+};
+use serde_json::json;
+use tonic::{Request, Response, Status};
+
+use super::convert::from_time;
+use super::error_codes::RequestKind;
+use super::request_context::{named_model, new_id, reach, store_ulid, with_model, with_state};
+use super::validation::Validate as _;
+use super::{convert, models};
+use crate::audit::summary;
+use crate::authzed::of_cluster;
+use crate::headers;
+
+pub(super) async fn create(
+    services: &Arc<Services>,
+    request: Request<CreateStoreRequest>,
+) -> Result<Response<CreateStoreResponse>, Status> {
+    request.get_ref().check()?;
+    let call = of_cluster(services, &request);
+    let id = new_id(request.metadata(), StoreUlid::parse)?;
+    let name = request.into_inner().name;
+    note_what(|| json!({ "name": name, "language": "openfga" }));
+    let created =
+        services.openfga().create_store(call, name, id).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let Store { id: _, ulid, name, created_at } = created;
+    let created_at = Some(from_time(created_at));
+    Ok(Response::new(CreateStoreResponse { id: ulid.to_string(), name, created_at, updated_at: created_at }))
+}
+
+pub(super) async fn get(
+    services: &Arc<Services>,
+    request: Request<GetStoreRequest>,
+) -> Result<Response<GetStoreResponse>, Status> {
+    let (call, message) = reach(services, request).await?;
+    let found = services.openfga().find_store(store_ulid(&message)?, call.deadline).await;
+    let StoreMessage { id, name, created_at, updated_at, deleted_at } =
+        from_store(found.map_err(|problem| RequestKind::Question.refuse(problem))?);
+    Ok(Response::new(GetStoreResponse { id, name, created_at, updated_at, deleted_at }))
+}
+
+pub(super) async fn list(
+    services: &Arc<Services>,
+    request: Request<ListStoresRequest>,
+) -> Result<Response<ListStoresResponse>, Status> {
+    request.get_ref().check()?;
+    let call = of_cluster(services, &request);
+    let ListStoresRequest { page_size, continuation_token, name } = request.into_inner();
+    let most = convert::size(page_size);
+    let after = convert::after(&continuation_token, StoreUlid::parse)?;
+    let name = Some(name).filter(|name| !name.is_empty());
+    let listing = ListStores { after, name, most };
+    let stores = services.openfga().list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let continuation_token = convert::token(&stores, |store| store.ulid);
+    let stores = stores.items.into_iter().map(from_store).collect();
+    Ok(Response::new(ListStoresResponse { stores, continuation_token }))
+}
+
+/// Deletes a store. A missing store counts as deleted.
+pub(super) async fn delete(
+    services: &Arc<Services>,
+    request: Request<DeleteStoreRequest>,
+) -> Result<Response<DeleteStoreResponse>, Status> {
+    request.get_ref().check()?;
+    let call = of_cluster(services, &request);
+    let ulid = store_ulid(request.get_ref())?;
+    note_what(|| json!({ "store": ulid.to_string() }));
+    services.openfga().delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    Ok(Response::new(DeleteStoreResponse {}))
+}
+
+fn from_store(Store { id: _, ulid, name, created_at }: Store) -> StoreMessage {
+    let created_at = Some(from_time(created_at));
+    StoreMessage { id: ulid.to_string(), name, created_at, updated_at: created_at, deleted_at: None }
+}
+
+pub(super) async fn write_model(
+    services: &Arc<Services>,
+    request: Request<WriteAuthorizationModelRequest>,
+) -> Result<Response<WriteAuthorizationModelResponse>, Status> {
+    let (id, key) = (new_id(request.metadata(), ModelUlid::parse)?, headers::idempotency_key(request.metadata())?);
+    let (call, message) = reach(services, request).await?;
+    let text = models::to_text(message)?;
+    note_what(|| summary::schema(&text, key.as_ref()));
+    let written = services.openfga().write_model_once(call, text, id, key).await;
+    let ModelAnswer { value: replayed, model, zookie } =
+        written.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
+    Ok(with_model(with_state(headers::answer(message, replayed), zookie), model))
+}
+
+pub(super) async fn read_model(
+    services: &Arc<Services>,
+    request: Request<ReadAuthorizationModelRequest>,
+) -> Result<Response<ReadAuthorizationModelResponse>, Status> {
+    let (call, message) = reach(services, request).await?;
+    let stored = services.openfga().read_model(call, named_model(&message.id)?).await;
+    let model = models::from_stored(&stored.map_err(|problem| RequestKind::Question.refuse(problem))?)?;
+    Ok(Response::new(ReadAuthorizationModelResponse { authorization_model: Some(model) }))
+}
+
+pub(super) async fn list_models(
+    services: &Arc<Services>,
+    request: Request<ReadAuthorizationModelsRequest>,
+) -> Result<Response<ReadAuthorizationModelsResponse>, Status> {
+    let (call, message) = reach(services, request).await?;
+    let most = convert::size(message.page_size);
+    let after = convert::after(&message.continuation_token, ModelUlid::parse)?;
+    let stored = services.openfga().list_models(call, after, most).await;
+    let stored = stored.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let continuation_token = convert::token(&stored, |model| model.id);
+    let authorization_models = stored.items.iter().map(models::from_stored).collect::<Result<_, _>>()?;
+    Ok(Response::new(ReadAuthorizationModelsResponse { authorization_models, continuation_token }))
+}

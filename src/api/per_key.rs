@@ -1,0 +1,105 @@
+//! A server on which each key has services of its own, isolated from those of other keys.
+//!
+//! Health, reflection and the refusal of requests without a key work as on every node. An implementation of [`PerKey`]
+//! decides which services a key has, and for how long.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use futures::FutureExt as _;
+use http::{HeaderMap, Request, Response};
+use quorate_core::model::{Error, Language, StoreUlid};
+use quorate_runtime::security::Keyring;
+use quorate_service::{ClusterAdmin, Services};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tower::Service as _;
+
+use crate::auth::{RequireKey, bearer};
+use crate::methods::CallInfo;
+use crate::quotas::RequestLimits;
+use crate::server::{self, ApiServices, Listeners, ServeError, Shortcut};
+use crate::store_selector::{LanguageLookup, StoreSelector};
+use crate::to_status;
+
+/// Assigns services to keys.
+pub trait PerKey: Send + Sync + 'static {
+    /// The services of `key`.
+    fn services(&self, key: &str) -> Result<Arc<KeyServices>, Error>;
+}
+
+/// The services of one key.
+pub struct KeyServices {
+    services: Arc<Services>,
+    cluster: Arc<dyn ClusterAdmin>,
+    /// Created at the first call.
+    routes: OnceLock<Routes>,
+}
+
+impl KeyServices {
+    /// Creates the services of a key from these use cases and this administration.
+    #[must_use]
+    pub fn new(services: Arc<Services>, cluster: Arc<dyn ClusterAdmin>) -> Self {
+        Self { services, cluster, routes: OnceLock::new() }
+    }
+
+    fn routes(&self, key: &RequireKey) -> Routes {
+        let make = || {
+            let (services, cluster) = (Arc::clone(&self.services), Arc::clone(&self.cluster));
+            let api = ApiServices { services, cluster, audit: None };
+            server::with_services(Routes::default(), api, key).prepare()
+        };
+        self.routes.get_or_init(make).clone()
+    }
+}
+
+/// Serves each key with its services from `per_key`, until `shutdown`. `nobody` answers all other requests; its
+/// services determine whether the server is ready.
+pub async fn serve_per_key(
+    listeners: Listeners,
+    nobody: ApiServices,
+    per_key: Arc<dyn PerKey>,
+    limits: RequestLimits,
+    shutdown: CancellationToken,
+) -> Result<(), ServeError> {
+    let keyring = Arc::new(Keyring::of_anybody());
+    server::serve_routes(listeners, nobody, keyring, limits, shutdown, |nobody, key, reporter| {
+        let open = server::routes(nobody, key.clone(), reporter)?.prepare();
+        let of_key = Arc::clone(&per_key);
+        let languages: LanguageLookup = Arc::new(move |headers: &HeaderMap, asked: StoreSelector| {
+            let own = bearer(headers).map(|key| of_key.services(key));
+            async move {
+                match own.transpose()? {
+                    Some(own) => asked.language(Arc::clone(&own.services)).await,
+                    None => Ok((Language::Spicedb, StoreUlid::DEFAULT)),
+                }
+            }
+            .boxed()
+        });
+        let front = KeyRouter { open, key, per_key };
+        let router = axum::Router::new().fallback(move |request: Request<Body>| front.answer(request));
+        Ok((Routes::from(router), languages, Shortcut(None)))
+    })
+    .await
+}
+
+#[derive(Clone)]
+struct KeyRouter {
+    open: Routes,
+    key: RequireKey,
+    per_key: Arc<dyn PerKey>,
+}
+
+impl KeyRouter {
+    async fn answer(self, mut request: Request<Body>) -> Response<Body> {
+        let is_ours = CallInfo::method(&mut request).is_some();
+        let own = bearer(request.headers()).filter(|key| !key.is_empty() && is_ours);
+        let mut routes = match own.map(|key| self.per_key.services(key)) {
+            None => self.open,
+            Some(Ok(own)) => own.routes(&self.key),
+            Some(Err(error)) => return to_status(error).into_http(),
+        };
+        let answer = routes.call(request).await.unwrap_or_else(|never| match never {});
+        answer.map(Body::new)
+    }
+}

@@ -1,0 +1,389 @@
+//! The problems of a cluster, from the status of its members: one list for the console and for `quorate cluster status`.
+//!
+//! Whatever a node warns of is a problem. Otherwise, a state that passes by itself within seconds is none: a script that
+//! runs every minute must not raise false alarms.
+//!
+//! Works on messages, since members may run other versions, and since the command line judges the answers that it gets
+//! itself by the same rules.
+
+use std::fmt::Display;
+
+use quorate_runtime::telemetry::WarningKind;
+use quorate_service::{SourceHealth, SourceSummary};
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
+
+/// The state age at which a node counts as late: by default, a node answers nothing from an older state.
+const LATE_MS: u64 = 10_000;
+
+/// A leader that has not heard from a majority for this long commits nothing, and the other voters have had time to
+/// elect another one.
+const UNHEARD_MS: u64 = 5_000;
+
+/// The kind of a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// The asked node is a member of no cluster.
+    NoCluster,
+    /// A node was removed from its cluster.
+    Removed,
+    /// Two members have different states at the same index.
+    StatesDiffer,
+    /// No majority of the voters answers.
+    NoMajority,
+    /// The loss of one more voter would stop writes.
+    NoReserve,
+    /// No leader answers.
+    NoLeader,
+    /// The leader reaches no majority.
+    LeaderUnheard,
+    /// A member does not answer.
+    NoAnswer,
+    /// A member has lost its data.
+    NodeEmpty,
+    /// A member has stopped after a fault.
+    NodeFaulted,
+    /// The state of a member is old.
+    NodeLate,
+    /// A member warns of something, such as a snapshot that fails.
+    NodeWarns,
+    /// The changes of a source do not arrive.
+    SourceStalled,
+    /// Rows that a source has no longer still grant access.
+    SourceUnconfirmed,
+    /// An identity provider has not sent everything, for all that is known.
+    SourceIncomplete,
+}
+
+impl ProblemKind {
+    /// The code for programs.
+    #[must_use]
+    pub fn code(self) -> &'static str {
+        self.facts().0
+    }
+
+    /// The code, the section of the runbook, and whether clients are affected already.
+    fn facts(self) -> (&'static str, &'static str, bool) {
+        match self {
+            Self::NoCluster => ("NO_CLUSTER", "a-node-is-in-no-cluster", true),
+            Self::Removed => ("REMOVED", "a-node-is-in-no-cluster", true),
+            Self::StatesDiffer => ("STATES_DIFFER", "the-data-of-nodes-differs", true),
+            Self::NoMajority => ("NO_MAJORITY", "no-leader", true),
+            Self::NoReserve => ("NO_RESERVE", "the-voters-bear-no-loss", false),
+            Self::NoLeader => ("NO_LEADER", "no-leader", true),
+            Self::LeaderUnheard => ("LEADER_UNHEARD", "no-leader", true),
+            Self::NoAnswer => ("NO_ANSWER", "a-node-is-down", false),
+            Self::NodeEmpty => ("NODE_EMPTY", "a-disk-is-corrupt", false),
+            Self::NodeFaulted => ("NODE_FAULTED", "a-node-is-down", false),
+            Self::NodeLate => ("NODE_LATE", "a-follower-lags", false),
+            Self::NodeWarns => ("NODE_WARNS", "a-node-of-another-version-warns", false),
+            Self::SourceStalled => ("SOURCE_STALLED", "a-source-has-stalled", true),
+            Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
+            Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
+        }
+    }
+
+    fn of_cluster(self, message: impl Into<String>) -> Problem {
+        let (code, section, critical) = self.facts();
+        let (code, message, runbook) = (code.to_owned(), message.into(), runbook(section));
+        Problem { code, node_id: None, message, runbook, critical, warning: String::new() }
+    }
+
+    fn of_node(self, node_id: u64, message: impl Display) -> Problem {
+        Problem { node_id: Some(node_id), ..self.of_cluster(format!("node {node_id} {message}")) }
+    }
+}
+
+fn runbook(section: &str) -> String {
+    format!("docs/runbook.md#{section}")
+}
+
+/// Who has asked the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Observer {
+    /// A client, at their client addresses.
+    Client,
+    /// The asked node, at their peer addresses.
+    Node,
+}
+
+/// A member, with its own answer.
+struct Row<'a> {
+    member: &'a Member,
+    said: Option<&'a StatusResponse>,
+    /// Whether a node without data waits at its address.
+    is_empty: bool,
+    /// Why it did not answer; empty if that is unknown.
+    failure: &'a str,
+}
+
+impl<'a> Row<'a> {
+    fn of(member: &'a Member, asked: &'a StatusResponse, reports: &'a [MemberReport]) -> Self {
+        let report = reports.iter().find(|report| report.node_id == member.node_id);
+        let said = match report {
+            Some(report) => report.status.as_ref(),
+            None => Some(asked).filter(|asked| asked.node_id == member.node_id),
+        };
+        let is_empty = said.is_some_and(|said| said.state() == State::Waiting);
+        let failure = report.map_or("", |report| report.failure.as_str());
+        Self { member, said: said.filter(|_| !is_empty), is_empty, failure }
+    }
+}
+
+/// The problems of the members of `asked`, those of the whole cluster first. `reports` need not have one of `asked` itself.
+#[must_use]
+pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer: Observer) -> Vec<Problem> {
+    match asked.state() {
+        State::Waiting => return vec![ProblemKind::NoCluster.of_cluster("this node is not a member of any cluster")],
+        State::Removed => return vec![ProblemKind::Removed.of_cluster("this node was removed from its cluster")],
+        _ => {}
+    }
+    let rows: Vec<Row<'_>> = asked.members.iter().map(|member| Row::of(member, asked, reports)).collect();
+    let answers: Vec<&StatusResponse> = rows.iter().filter_map(|row| row.said).collect();
+    let mut found = Vec::from_iter(divergence(&answers).map(|text| ProblemKind::StatesDiffer.of_cluster(text)));
+    let voters = rows.iter().filter(|row| row.member.voter).count();
+    let answering = rows.iter().filter(|row| row.member.voter && row.said.is_some()).count();
+    found.extend(of_voters(voters, answering));
+    let has_leader = rows.iter().any(|row| row.member.node_id == asked.leader_id && row.said.is_some());
+    if !has_leader {
+        let why = match asked.leader_id {
+            0 => "no leader is known".to_owned(),
+            id => format!("node {id} was the last known leader, and does not answer"),
+        };
+        found.push(ProblemKind::NoLeader.of_cluster(format!("the cluster has no leader: {why}")));
+    }
+    for row in &rows {
+        found.extend(row.said.into_iter().flat_map(warnings_of));
+        found.extend(of_member(row, observer, has_leader && answering > voters / 2));
+    }
+    found
+}
+
+/// Describes two members whose states differ at the same index.
+#[must_use]
+pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
+    answers.iter().enumerate().find_map(|(at, one)| {
+        let mut later = answers[at + 1..].iter();
+        let other =
+            later.find(|other| one.applied_index == other.applied_index && one.state_hash != other.state_hash)?;
+        let (first, second, index) = (one.node_id, other.node_id, one.applied_index);
+        Some(format!("nodes {first} and {second} have different data at log index {index}"))
+    })
+}
+
+/// What a node warns of. One of an earlier version names no kinds, and one of a later version may name unknown ones.
+pub fn warnings_of(said: &StatusResponse) -> impl Iterator<Item = Problem> {
+    said.warnings.iter().enumerate().map(move |(at, text)| {
+        let problem = ProblemKind::NodeWarns.of_node(said.node_id, format_args!("warns: {text}"));
+        let warning = said.warning_codes.get(at).cloned().unwrap_or_default();
+        match WarningKind::ALL.into_iter().find(|kind| kind.code() == warning) {
+            Some(kind) => Problem { warning, runbook: runbook(kind.runbook()), ..problem },
+            None => Problem { warning, ..problem },
+        }
+    })
+}
+
+/// The problem of a cluster that cannot write, or could not after the loss of one more voter.
+fn of_voters(voters: usize, answering: usize) -> Option<Problem> {
+    let majority = voters / 2 + 1;
+    let message = match voters {
+        _ if answering > majority => return None,
+        _ if answering < majority => {
+            let message = format!("{answering} of {voters} voters answer, which is no majority: writes are refused");
+            return Some(ProblemKind::NoMajority.of_cluster(message));
+        }
+        1 => "the cluster has one voter: without it, nothing can be written or restored but from a backup; add two",
+        2 => "the cluster has two voters and needs both: with one more, it survives the loss of any",
+        _ => &format!("{answering} of {voters} voters answer: the loss of one more stops writes"),
+    };
+    Some(ProblemKind::NoReserve.of_cluster(message))
+}
+
+/// The problem of one member. Unless the cluster `commits`, the state of every node becomes old.
+fn of_member(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem> {
+    let id = row.member.node_id;
+    let (kind, message) = match row.said {
+        None if row.is_empty => (
+            ProblemKind::NodeEmpty,
+            format!(
+                "has lost its data and waits to join as a new node: `quorate cluster remove {id}`, then `quorate cluster \
+                 join`"
+            ),
+        ),
+        None => {
+            let place = match observer {
+                Observer::Client => format!("at {}", row.member.client_address),
+                // The failure names the address.
+                Observer::Node => "at its peer address".to_owned(),
+            };
+            let colon = if row.failure.is_empty() { "" } else { ": " };
+            (ProblemKind::NoAnswer, format!("does not answer {place}{colon}{}", row.failure))
+        }
+        Some(said) => match (said.state(), said.state_age_ms) {
+            (State::Leader, _) if said.confirmed_ms.is_some_and(|ms| ms >= UNHEARD_MS) => {
+                (ProblemKind::LeaderUnheard, "leads but reaches no majority of the voters: writes wait".to_owned())
+            }
+            (State::Faulted, _) => (ProblemKind::NodeFaulted, "has stopped after a fault: see its log".to_owned()),
+            (State::Removed, _) => (ProblemKind::Removed, "reports that it was removed".to_owned()),
+            (_, Some(age)) if age >= LATE_MS && commits => {
+                (ProblemKind::NodeLate, format!("is behind: its state is {} s old", age / 1_000))
+            }
+            _ => return None,
+        },
+    };
+    Some(kind.of_node(id, message))
+}
+
+/// The problems of the sources of all stores.
+pub(crate) fn of_sources(sources: &SourceSummary) -> impl Iterator<Item = Problem> {
+    const LIST: &str = "see `quorate connect sources list`, in each store";
+    let stalled: u64 =
+        [SourceHealth::Silent, SourceHealth::Troubled].iter().filter_map(|it| sources.health.get(it)).sum();
+    let stalled = (stalled > 0).then(|| {
+        let whose = if stalled == 1 { "a source".to_owned() } else { format!("{stalled} sources") };
+        ProblemKind::SourceStalled
+            .of_cluster(format!("changes of {whose} may not arrive, revocations included: {LIST}"))
+    });
+    let rows = sources.findings.unconfirmed;
+    let unconfirmed = (rows > 0).then(|| {
+        let message = format!("rows that are gone from their source still grant access ({rows}): {LIST}");
+        ProblemKind::SourceUnconfirmed.of_cluster(message)
+    });
+    let incomplete = sources.findings.incomplete.then(|| {
+        ProblemKind::SourceIncomplete.of_cluster(format!("an identity provider must send everything again: {LIST}"))
+    });
+    stalled.into_iter().chain(unconfirmed).chain(incomplete)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ProblemKind::*;
+    use super::*;
+
+    fn said(node_id: u64, state: State) -> StatusResponse {
+        StatusResponse {
+            node_id,
+            state: state.into(),
+            leader_id: 1,
+            state_age_ms: Some(80),
+            ..StatusResponse::default()
+        }
+    }
+
+    /// The problems of a cluster whose voters give these answers.
+    fn found(each: Vec<Option<StatusResponse>>) -> Vec<Problem> {
+        let members = (1..).zip(&each).map(|(node_id, _)| Member { node_id, voter: true, ..Member::default() });
+        let asked = StatusResponse { members: members.collect(), ..said(1, State::Follower) };
+        let reports = (1..).zip(each).map(|(node_id, status)| MemberReport { node_id, status, failure: String::new() });
+        find_problems(&asked, &reports.collect::<Vec<_>>(), Observer::Client)
+    }
+
+    #[test]
+    fn what_is_wrong_is_named_and_nothing_else() {
+        let (leader, follower) = (|| Some(said(1, State::Leader)), |id| Some(said(id, State::Follower)));
+        let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..said(3, State::Follower) });
+        let differs = || Some(StatusResponse { state_hash: "other".to_owned(), ..said(3, State::Follower) });
+        let empty = || Some(StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() });
+        let warns = || Some(StatusResponse { warnings: vec!["no snapshot".to_owned()], ..said(3, State::Follower) });
+        let unheard = || Some(StatusResponse { confirmed_ms: Some(UNHEARD_MS), ..said(1, State::Leader) });
+        let tight = (NoReserve, None);
+        for (each, expected) in [
+            (vec![leader(), follower(2), follower(3)], vec![]),
+            (vec![leader()], vec![tight]),
+            (vec![leader(), follower(2)], vec![tight]),
+            (vec![leader(), follower(2), warns()], vec![(NodeWarns, Some(3))]),
+            (vec![unheard(), follower(2), follower(3)], vec![(LeaderUnheard, Some(1))]),
+            (vec![leader(), follower(2), None], vec![tight, (NoAnswer, Some(3))]),
+            (vec![leader(), follower(2), None, follower(4), follower(5)], vec![(NoAnswer, Some(3))]),
+            (vec![leader(), follower(2), empty()], vec![tight, (NodeEmpty, Some(3))]),
+            (vec![leader(), follower(2), late()], vec![(NodeLate, Some(3))]),
+            (vec![leader(), follower(2), differs()], vec![(StatesDiffer, None)]),
+            (vec![leader(), follower(2), Some(said(3, State::Faulted))], vec![(NodeFaulted, Some(3))]),
+            (vec![leader(), None, None], vec![(NoMajority, None), (NoAnswer, Some(2)), (NoAnswer, Some(3))]),
+            (vec![None, follower(2), late()], vec![tight, (NoLeader, None), (NoAnswer, Some(1))]),
+            (vec![leader(), empty()], vec![(NoMajority, None), (NodeEmpty, Some(2))]),
+        ] {
+            let codes: Vec<_> = found(each).into_iter().map(|problem| (problem.code, problem.node_id)).collect();
+            let expected: Vec<_> = expected.into_iter().map(|(kind, id)| (kind.code().to_owned(), id)).collect();
+            assert_eq!(codes, expected);
+        }
+    }
+
+    #[test]
+    fn a_member_without_a_connection_is_shown_with_the_address_and_the_cause() {
+        let members = [1, 2].map(|node_id| Member { node_id, client_address: "a:1".to_owned(), ..Member::default() });
+        let asked = StatusResponse { members: members.into(), ..said(1, State::Leader) };
+        for (observer, failure, expected) in [
+            (Observer::Client, "", "node 2 does not answer at a:1"),
+            (Observer::Client, "certificate expired", "node 2 does not answer at a:1: certificate expired"),
+            (Observer::Node, "a:2 refuses", "node 2 does not answer at its peer address: a:2 refuses"),
+        ] {
+            let reports = [MemberReport { node_id: 2, status: None, failure: failure.to_owned() }];
+            let of_nodes = find_problems(&asked, &reports, observer).into_iter().filter(|it| it.node_id.is_some());
+            assert_eq!(of_nodes.map(|problem| problem.message).collect::<Vec<_>>(), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_is_no_healthy_one() {
+        for (state, kind) in [(State::Waiting, NoCluster), (State::Removed, Removed)] {
+            assert_eq!(find_problems(&said(0, state), &[], Observer::Node)[0].code, kind.code());
+        }
+    }
+
+    #[test]
+    fn a_warning_of_any_version_has_a_runbook() {
+        let warnings = ["one", "two", "three"].map(str::to_owned).into();
+        let warning_codes = ["SNAPSHOT_FAILS", "OF_A_LATER_VERSION"].map(str::to_owned).into();
+        let status = StatusResponse { warnings, warning_codes, ..said(3, State::Follower) };
+        let runbooks: Vec<_> = warnings_of(&status).map(|problem| problem.runbook).collect();
+        let other = "docs/runbook.md#a-node-of-another-version-warns";
+        assert_eq!(runbooks, ["docs/runbook.md#no-snapshot-can-be-made", other, other]);
+    }
+
+    #[test]
+    fn sources_that_stall_or_wait_are_problems() {
+        let mut sources = SourceSummary::default();
+        sources.health.extend([(SourceHealth::Held, 2), (SourceHealth::Released, 1)]);
+        assert_eq!(of_sources(&sources).count(), 0);
+        sources.health.extend([(SourceHealth::Silent, 1), (SourceHealth::Troubled, 1)]);
+        sources.findings.unconfirmed = 7;
+        let found: Vec<_> = of_sources(&sources).collect();
+        assert!(found[0].code == "SOURCE_STALLED" && found[0].message.contains("2 sources"), "{found:?}");
+        assert!(found[1].code == "SOURCE_UNCONFIRMED" && found[1].message.contains("(7)"), "{found:?}");
+    }
+
+    /// The kind after this one. The compiler asks for a place for each new kind.
+    fn next(kind: &ProblemKind) -> Option<ProblemKind> {
+        Some(match kind {
+            NoCluster => Removed,
+            Removed => StatesDiffer,
+            StatesDiffer => NoMajority,
+            NoMajority => NoReserve,
+            NoReserve => NoLeader,
+            NoLeader => LeaderUnheard,
+            LeaderUnheard => NoAnswer,
+            NoAnswer => NodeEmpty,
+            NodeEmpty => NodeFaulted,
+            NodeFaulted => NodeLate,
+            NodeLate => NodeWarns,
+            NodeWarns => SourceStalled,
+            SourceStalled => SourceUnconfirmed,
+            SourceUnconfirmed => SourceIncomplete,
+            SourceIncomplete => return None,
+        })
+    }
+
+    #[test]
+    fn every_code_has_a_runbook_that_names_it() {
+        let problems = std::iter::successors(Some(NoCluster), next).map(|kind| (kind.code(), kind.facts().1));
+        let warnings = WarningKind::ALL.map(|kind| (kind.code(), kind.runbook()));
+        let anchor = |section: &str| section.lines().next().map(|title| title.to_lowercase().replace(' ', "-"));
+        for (code, wanted) in problems.chain(warnings) {
+            let mut sections = include_str!("../../docs/runbook.md").split("\n## ");
+            let section = sections.find(|section| anchor(section).as_deref() == Some(wanted));
+            let section = section.unwrap_or_else(|| panic!("{code}: docs/runbook.md has no section {wanted}"));
+            assert!(section.contains(code) && section.contains("**Do:**"), "{wanted} says nothing of {code}");
+        }
+    }
+}

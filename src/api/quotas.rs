@@ -1,0 +1,430 @@
+//! Limits on the use of this node, for each key and for all together: requests per second, concurrent requests,
+//! watches, and memory for request bodies.
+//!
+//! A request reserves its places before its body is read, and releases them when its answer has been sent. Without a
+//! free place it is refused at once, because waiting in a queue of unknown length helps nobody.
+
+use std::sync::Arc;
+
+use foldhash::{HashMap, HashMapExt as _};
+use parking_lot::Mutex;
+use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, limits};
+use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits, Usage};
+use quorate_runtime::telemetry::{METRICS, RefusalLabels};
+use quorate_service::AdmissionControl;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+use crate::methods::{CallKind, Method};
+use crate::to_status;
+
+/// The limits of a node for requests.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestLimits {
+    /// The limits of all keys together, except for administration of the cluster.
+    pub node: RateLimits,
+    /// The limits of all keys together, in each named store.
+    pub store: RateLimits,
+    /// The maximum number of open watches.
+    pub watches: usize,
+}
+
+/// The current use of the limits.
+#[derive(Debug)]
+pub(crate) struct Quotas {
+    node: Usage,
+    stores: Option<Arc<StoreRates>>,
+    watches: Arc<Semaphore>,
+    most_watches: usize,
+    memory: MemoryBudget,
+    /// The admission to the evaluation threads.
+    door: Option<AdmissionControl>,
+}
+
+/// The places of one request. Clones share them; the last one releases them on drop.
+#[derive(Debug, Clone)]
+pub(crate) struct RequestPermit(Arc<ReservedPlaces>);
+
+#[derive(Debug)]
+struct ReservedPlaces {
+    _places: [Option<OwnedSemaphorePermit>; 2],
+    _watch: Option<OpenWatch>,
+    share: Mutex<MemoryShare>,
+}
+
+impl RequestPermit {
+    /// Reserves memory for this many more bytes of the request.
+    pub(crate) fn take(&self, bytes: usize) -> Result<(), Status> {
+        let taken = self.0.share.lock().take(bytes);
+        taken.map_err(|status| to_status(Error::new(ErrorCode::ResourceExhausted, status.message())))
+    }
+}
+
+/// An open watch.
+#[derive(Debug)]
+struct OpenWatch {
+    _place: OwnedSemaphorePermit,
+}
+
+impl OpenWatch {
+    fn new(place: OwnedSemaphorePermit) -> Self {
+        METRICS.watches.inc();
+        Self { _place: place }
+    }
+}
+
+impl Drop for OpenWatch {
+    fn drop(&mut self) {
+        METRICS.watches.dec();
+    }
+}
+
+impl Quotas {
+    pub(crate) fn new(limits: RequestLimits) -> Self {
+        Self {
+            node: Usage::new(limits.node),
+            stores: StoreRates::new(limits.store),
+            watches: Arc::new(Semaphore::new(limits.watches)),
+            most_watches: limits.watches,
+            memory: MemoryBudget::new(limits::GRPC_BODIES_BYTES),
+            door: None,
+        }
+    }
+
+    /// Adds `door`, which evaluated calls must pass before their body is read.
+    pub(crate) fn with_door(self, door: AdmissionControl) -> Self {
+        Self { door: Some(door), ..self }
+    }
+
+    /// The request rates of stores, if they are limited.
+    pub(crate) fn stores(&self) -> Option<Arc<StoreRates>> {
+        self.stores.clone()
+    }
+
+    /// Reserves the places of one more request of this key. A watch, which is open for hours and costs nothing while it
+    /// waits, counts against the limit of watches instead of that of requests.
+    pub(crate) fn begin(&self, holder: &KeyHolder, method: Option<&Method>) -> Result<RequestPermit, Error> {
+        let key = if holder.token.is_some() { QuotaOwner::Token(&holder.name) } else { QuotaOwner::Key(&holder.name) };
+        let kind = method.map_or(CallKind::Plain, |method| method.kind);
+        // Operators must have access even to an overloaded node.
+        let node = (!method.is_some_and(Method::is_administration)).then_some(&self.node);
+        if let Some(door) = &self.door
+            && kind == CallKind::Evaluated
+        {
+            door.enter()?;
+        }
+        let mut places = [None, None];
+        let mut watch = None;
+        if matches!(kind, CallKind::Watch | CallKind::Follow) {
+            watch = Some(self.watch()?);
+        } else {
+            places[0] = holder.usage.place().map_err(|exceeded| refused(exceeded, key))?;
+            if let Some(node) = node {
+                places[1] = node.place().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
+            }
+        }
+        // Counted last, because the rate cannot be given back.
+        holder.usage.count().map_err(|exceeded| refused(exceeded, key))?;
+        if let Some(node) = node {
+            node.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
+        }
+        Ok(RequestPermit(Arc::new(ReservedPlaces {
+            _places: places,
+            _watch: watch,
+            share: Mutex::new(self.memory.share()),
+        })))
+    }
+
+    fn watch(&self) -> Result<OpenWatch, Error> {
+        let place = Arc::clone(&self.watches).try_acquire_owned();
+        place.map(OpenWatch::new).map_err(|_| too_many_watches(self.most_watches))
+    }
+}
+
+/// Only watches are limited, at a number that no test reaches.
+#[cfg(test)]
+impl Default for Quotas {
+    fn default() -> Self {
+        Self::new(RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 10_000 })
+    }
+}
+
+// The errors for requests that exceed a limit of this node. Each is counted by limit.
+
+/// Whom a limit applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuotaOwner<'a> {
+    Key(&'a str),
+    /// All tokens of one subject, by the name of their holder.
+    Token(&'a str),
+    Store(&'a str),
+    Node,
+}
+
+/// The error for a request that exceeds a limit of `whose`.
+pub(crate) fn refused(exceeded: LimitExceeded, whose: QuotaOwner<'_>) -> Error {
+    let (who, of, [rate, concurrency]) = match whose {
+        QuotaOwner::Key(name) => (format!("the key {name}"), "key", ["key_rate", "key_concurrency"]),
+        QuotaOwner::Token(name) => (format!("the {name}"), "token", ["token_rate", "token_concurrency"]),
+        QuotaOwner::Store(name) => {
+            (format!("all clients of the store {name} together"), "store", ["store_rate", "store_concurrency"])
+        }
+        QuotaOwner::Node => ("all clients of this node together".to_owned(), "node", ["node_rate", "node_concurrency"]),
+    };
+    match exceeded {
+        LimitExceeded::Rate(wait) => {
+            count(rate);
+            let message = format!("{who} exceeded the limit of requests per second; try again in {wait:.1?}");
+            Error::new(ErrorCode::RateLimited, message).with("limit_of", of).retry_after(wait)
+        }
+        LimitExceeded::Concurrency => {
+            count(concurrency);
+            let message = format!("{who} exceeded the limit of requests at the same time; wait for answers first");
+            Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", of)
+        }
+    }
+}
+
+/// The error for a watch that would exceed the limit of `most` open ones.
+pub(crate) fn too_many_watches(most: usize) -> Error {
+    count("watches");
+    let message = format!("this node has reached its limit of {most} open watches; use another node");
+    Error::new(ErrorCode::ResourceExhausted, message).with("limit", "watches")
+}
+
+fn count(limit: &'static str) {
+    METRICS.requests_refused.get_or_create(&RefusalLabels { limit }).inc();
+}
+
+// The memory limit for the bodies of all requests together.
+//
+// Nothing waits for memory: two half-read bodies could wait for each other forever.
+
+/// The number of bytes in one unit of memory.
+const MEMORY_UNIT_BYTES: usize = 4 << 10;
+
+/// The available memory.
+#[derive(Debug, Clone)]
+pub(crate) struct MemoryBudget {
+    pieces: Arc<Semaphore>,
+}
+
+impl MemoryBudget {
+    /// Creates a budget of this many bytes.
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
+    }
+
+    /// Creates an empty share.
+    pub(crate) fn share(&self) -> MemoryShare {
+        MemoryShare { memory: self.clone(), taken: None, left: 0 }
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::new(limits::GATEWAY_BODIES_BYTES)
+    }
+}
+
+/// The memory of one body, released on drop.
+#[derive(Debug)]
+pub(crate) struct MemoryShare {
+    memory: MemoryBudget,
+    taken: Option<OwnedSemaphorePermit>,
+    /// The unused bytes of the last unit.
+    left: usize,
+}
+
+impl MemoryShare {
+    /// Takes this many more bytes.
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
+        if let Some(left) = self.left.checked_sub(bytes) {
+            self.left = left;
+            return Ok(());
+        }
+        const FULL: &str = "the requests that the node is reading need more memory than it has for them; send a smaller \
+                            request, or try again later";
+        let pieces = (bytes - self.left).div_ceil(MEMORY_UNIT_BYTES);
+        let more = u32::try_from(pieces).ok().and_then(|pieces| {
+            let semaphore = Arc::clone(&self.memory.pieces);
+            semaphore.try_acquire_many_owned(pieces).ok()
+        });
+        let more = more.ok_or_else(|| {
+            METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "memory" }).inc();
+            Status::resource_exhausted(FULL)
+        })?;
+        self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
+        match &mut self.taken {
+            Some(taken) => taken.merge(more),
+            None => self.taken = Some(more),
+        }
+        Ok(())
+    }
+}
+
+// The limit of requests per second for each named store on this node, for all keys together, so that no tenant uses
+// the share of others.
+
+/// The maximum number of stores counted at the same time. With more, all counts are reset.
+const MAX_COUNTED_STORES: usize = 10_000;
+
+/// The current request rate of each store.
+#[derive(Debug)]
+pub(crate) struct StoreRates {
+    each: RateLimits,
+    used: Mutex<HashMap<StoreId, Usage>>,
+}
+
+impl StoreRates {
+    /// Creates the counters; `None` if there is no limit.
+    pub(crate) fn new(each: RateLimits) -> Option<Arc<Self>> {
+        each.rate.is_some().then(|| Arc::new(Self { each, used: Mutex::new(HashMap::new()) }))
+    }
+
+    /// Counts one more request in `store`.
+    pub(crate) fn count(&self, store: &StoreRecord) -> Result<(), Error> {
+        let mut used = self.used.lock();
+        if used.len() >= MAX_COUNTED_STORES && !used.contains_key(&store.id) {
+            used.clear();
+        }
+        let usage = used.entry(store.id).or_insert_with(|| Usage::new(self.each));
+        usage.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Store(store.name.as_str())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU32;
+
+    use quorate_core::model::ErrorCode;
+
+    use super::*;
+
+    const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
+    const WATCH: &str = "/authzed.api.v1.WatchService/Watch";
+    const STATUS: &str = "/quorate.v1.ClusterService/Status";
+
+    fn begin(quotas: &Quotas, holder: &KeyHolder, path: &str) -> Result<RequestPermit, Error> {
+        quotas.begin(holder, Some(Method::at(path).expect("one of ours")))
+    }
+
+    fn holder(allowance: RateLimits) -> KeyHolder {
+        KeyHolder::unbound("billing", allowance)
+    }
+
+    #[test]
+    fn a_key_and_the_node_are_bounded_each_and_operators_get_through() {
+        let two = RateLimits { concurrent: NonZeroU32::new(2), ..RateLimits::default() };
+        let quotas = Quotas::new(RequestLimits { node: two, store: RateLimits::default(), watches: 1 });
+        let (bounded, free) =
+            (holder(RateLimits { concurrent: NonZeroU32::new(1), ..two }), holder(RateLimits::default()));
+        let first = begin(&quotas, &bounded, CHECK).expect("room");
+        let error = begin(&quotas, &bounded, CHECK).expect_err("one at a time");
+        assert!(error.code == ErrorCode::ResourceExhausted && error.message.contains("billing"), "{error:?}");
+        let second = begin(&quotas, &free, CHECK).expect("room for another key");
+        assert!(begin(&quotas, &free, CHECK).expect_err("full").message.contains("this node"));
+        begin(&quotas, &free, STATUS).expect("operators get through");
+        let watch = begin(&quotas, &bounded, WATCH).expect("a watch takes no place of a request");
+        assert_eq!(begin(&quotas, &free, WATCH).expect_err("one only").details, [("limit", "watches".to_owned())]);
+        drop((first.clone(), watch));
+        let error = begin(&quotas, &bounded, CHECK).expect_err("a clone is not the last one");
+        assert!(error.message.contains("billing"), "{error:?}");
+        drop((first, second));
+        begin(&quotas, &bounded, CHECK).expect("given back");
+        begin(&quotas, &bounded, WATCH).expect("given back");
+    }
+
+    #[test]
+    fn too_many_in_a_second_are_told_when_to_come_again() {
+        let rate = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
+        let quotas =
+            Quotas::new(RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 1 });
+        let bounded = holder(rate);
+        begin(&quotas, &bounded, CHECK).expect("the first");
+        begin(&quotas, &bounded, STATUS).expect("the second");
+        let error = begin(&quotas, &bounded, CHECK).expect_err("the third within a second");
+        assert_eq!(error.code, ErrorCode::RateLimited);
+        assert!(error.retry_after.is_some_and(|wait| !wait.is_zero()));
+        begin(&quotas, &holder(rate), CHECK).expect("another key");
+    }
+
+    #[test]
+    fn all_keys_together_are_bounded_in_a_second_too() {
+        let node = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
+        let quotas = Quotas::new(RequestLimits { node, store: RateLimits::default(), watches: 1 });
+        let holders = [holder(RateLimits::default()), holder(RateLimits::default())];
+        for holder in &holders {
+            begin(&quotas, holder, CHECK).expect("one of two");
+        }
+        let error = (0..1000).find_map(|_| begin(&quotas, &holders[0], CHECK).err()).expect("two a second");
+        assert_eq!((error.code, &error.details), (ErrorCode::RateLimited, &vec![("limit_of", "node".to_owned())]));
+        begin(&quotas, &holders[1], STATUS).expect("operators get through");
+    }
+
+    #[test]
+    fn what_would_wait_for_too_long_is_refused_before_it_is_read() {
+        let quotas = Quotas::new(RequestLimits {
+            node: RateLimits { concurrent: NonZeroU32::new(1), ..RateLimits::default() },
+            store: RateLimits::default(),
+            watches: 1,
+        })
+        .with_door(AdmissionControl::closed());
+        let holder = holder(RateLimits::default());
+        let error =
+            begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/CheckBulkPermissions").expect_err("closed");
+        assert_eq!(error.code, ErrorCode::ResourceExhausted);
+        assert!(error.retry_after.is_some_and(|wait| !wait.is_zero()));
+        begin(&quotas, &holder, CHECK).expect("a single check is tried at once");
+    }
+
+    #[test]
+    fn what_finds_no_place_is_not_counted() {
+        let allowance =
+            RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(2), concurrent: NonZeroU32::new(1) };
+        let quotas =
+            Quotas::new(RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 1 });
+        let bounded = holder(allowance);
+        let first = begin(&quotas, &bounded, CHECK).expect("room");
+        for _ in 0..3 {
+            assert_eq!(begin(&quotas, &bounded, CHECK).expect_err("no place").code, ErrorCode::ResourceExhausted);
+        }
+        drop(first);
+        begin(&quotas, &bounded, CHECK).expect("the second that is counted");
+    }
+
+    #[test]
+    fn shares_never_take_more_than_there_is_and_give_it_back() {
+        let memory = MemoryBudget::new(3 * MEMORY_UNIT_BYTES);
+        let mut one = memory.share();
+        (0..MEMORY_UNIT_BYTES).for_each(|_| one.take(1).expect("one piece"));
+        let mut other = memory.share();
+        other.take(2 * MEMORY_UNIT_BYTES).expect("the rest");
+        assert_eq!(one.take(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
+        drop(other);
+        one.take(2 * MEMORY_UNIT_BYTES).expect("given back");
+        assert_eq!(one.take(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
+        drop(one);
+        assert_eq!(memory.pieces.available_permits(), 3);
+    }
+
+    fn store(number: u32) -> StoreRecord {
+        StoreRecord { id: StoreId::new(number), ..StoreRecord::of_default() }
+    }
+
+    #[test]
+    fn each_store_has_the_same_for_itself() {
+        assert!(StoreRates::new(RateLimits::default()).is_none(), "nothing is bounded");
+        let each = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
+        let rates = StoreRates::new(each).expect("bounded");
+        let spend = |number| (0..1000).find_map(|_| rates.count(&store(number)).err()).expect("two a second");
+        let error = spend(2);
+        assert_eq!((error.code, &error.details), (ErrorCode::RateLimited, &vec![("limit_of", "store".to_owned())]));
+        assert!(error.retry_after.is_some_and(|wait| !wait.is_zero()));
+        assert_eq!(rates.count(&store(3)), Ok(()));
+        for number in 0..2 * u32::try_from(MAX_COUNTED_STORES).expect("few") {
+            rates.count(&store(10 + number)).expect("the first of each");
+        }
+        assert!(rates.used.lock().len() <= MAX_COUNTED_STORES);
+    }
+}

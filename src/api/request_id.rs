@@ -1,0 +1,90 @@
+//! `x-request-id`: every response has the id of its request, so that a client's report can be matched with the log. A
+//! client may choose the id.
+
+use futures::TryFutureExt as _;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use quorate_audit::is_request_id;
+use tonic::body::Body;
+use tracing::{Instrument as _, Span};
+
+use crate::response::unrepeated;
+
+/// The header with the id.
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-request-id");
+
+/// A request that has its id.
+pub(crate) struct RequestId {
+    id: HeaderValue,
+    span: Span,
+}
+
+impl RequestId {
+    /// Gives `request` its id.
+    pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
+        let id = choose(request.headers());
+        // For services that need the id.
+        request.headers_mut().insert(HEADER, id.clone());
+        let span = tracing::info_span!(target: quorate_runtime::log_target!(), "request", method = request.uri().path(), id = id.to_str().unwrap_or_default());
+        Self { id, span }
+    }
+
+    /// Adds the id to the answer and to the log.
+    pub(crate) fn end<E, F>(self, answer: F) -> impl Future<Output = Result<Response<Body>, E>> + Send + 'static
+    where
+        E: Send + 'static,
+        F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
+    {
+        let Self { id, span } = self;
+        let with_id = answer.map_ok(move |mut response: Response<Body>| {
+            response.headers_mut().insert(HEADER, unrepeated(id));
+            response
+        });
+        with_id.instrument(span)
+    }
+}
+
+/// The client's id, if it is harmless, or a fresh one.
+pub(crate) fn choose(headers: &HeaderMap) -> HeaderValue {
+    usable(headers.get(HEADER)).unwrap_or_else(fresh)
+}
+
+fn usable(value: Option<&HeaderValue>) -> Option<HeaderValue> {
+    value.filter(|value| is_request_id(value)).cloned()
+}
+
+fn fresh() -> HeaderValue {
+    let id: u128 = rand::random();
+    HeaderValue::try_from(format!("{id:032x}")).expect("hexadecimal digits are a valid header value")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use super::*;
+
+    #[test]
+    fn a_clients_id_is_kept_if_it_is_harmless() {
+        let cases = [("abc-1", true), ("", false), ("a b", false)];
+        for (text, kept) in cases {
+            let value = HeaderValue::from_static(text);
+            assert_eq!(usable(Some(&value)).is_some(), kept, "{text:?}");
+        }
+        assert!(usable(Some(&HeaderValue::try_from("x".repeat(129)).expect("ASCII"))).is_none());
+        assert!(usable(None).is_none());
+    }
+
+    #[test]
+    fn fresh_ids_differ() {
+        assert_ne!(fresh(), fresh());
+        assert_eq!(fresh().len(), 32);
+    }
+
+    #[tokio::test]
+    async fn http2_does_not_remember_ids() {
+        let answer = std::future::ready(Ok::<_, Infallible>(Response::new(Body::empty())));
+        let named = RequestId::begin(&mut Request::new(()));
+        let answered = named.end(answer).await.unwrap_or_else(|never| match never {});
+        assert!(answered.headers()[HEADER].is_sensitive());
+    }
+}

@@ -1,0 +1,282 @@
+//! Headers and trailers of answers. For clients of SpiceDB: the request's id and the count of its work, the version on
+//! request, and an explanation for unknown calls. For diagnosis of a cluster: the node that answered, and its applied
+//! index when the request arrived, which shows whether a read had to wait. For clients of OpenFGA: its error numbers.
+//!
+//! Requests are not split and sent to other nodes, so each counts as one operation, without any cached ones.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
+pub(crate) use quorate_audit::code_name;
+use quorate_service::{ClusterAdmin, NodePosition};
+use tonic::Code;
+use tonic::body::Body;
+
+use crate::openfga::number_instead_of_code;
+use crate::request_id::HEADER as REQUEST_ID;
+
+/// The former name of the request's id in the trailers.
+const EARLIER_REQUEST_ID: HeaderName = HeaderName::from_static("io.spicedb.respmeta.requestid");
+const DISPATCHED: HeaderName = HeaderName::from_static("io.spicedb.respmeta.dispatchedoperationscount");
+const CACHED: HeaderName = HeaderName::from_static("io.spicedb.respmeta.cachedoperationscount");
+/// The header of a request that asks for [`VERSION`].
+const WANTS_VERSION: HeaderName = HeaderName::from_static("io.spicedb.requestversion");
+const VERSION: HeaderName = HeaderName::from_static("io.spicedb.debug.version");
+/// The SpiceDB release whose protocol this is, which clients ask for, with Quorate's version as build metadata. `zed`
+/// does not compare such a version with SpiceDB's releases, and so does not warn.
+const OUR_VERSION: HeaderValue = HeaderValue::from_static(concat!("v1.57.1", "+quorate.", env!("CARGO_PKG_VERSION")));
+/// The id of the node that answers.
+const NODE: HeaderName = HeaderName::from_static("quorate-node");
+/// The last index that the node had applied when the request arrived.
+const APPLIED: HeaderName = HeaderName::from_static("quorate-applied");
+const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// Adds trailers and headers to the answers of a service, after requests were given their ids.
+#[derive(Clone)]
+pub(crate) struct ResponseMeta {
+    node: Arc<dyn ClusterAdmin>,
+}
+
+impl ResponseMeta {
+    /// Creates the additions to the answers of `node`.
+    pub(crate) fn new(node: Arc<dyn ClusterAdmin>) -> Self {
+        Self { node }
+    }
+
+    /// The additions to the answer to `request`, which has just arrived.
+    pub(crate) fn begin<In>(&self, request: &Request<In>) -> ResponseTrailers {
+        let wants_version = request.headers().contains_key(WANTS_VERSION);
+        ResponseTrailers { wants_version, position: self.node.position() }
+    }
+}
+
+/// The additions to one answer.
+pub(crate) struct ResponseTrailers {
+    wants_version: bool,
+    position: Option<NodePosition>,
+}
+
+impl ResponseTrailers {
+    /// Adds them to `response`. `ended` is called with the code of the call before that may be replaced, and is dropped
+    /// with the answer. It is an argument so that the body is wrapped only once.
+    pub(crate) fn add(
+        self,
+        mut response: Response<Body>,
+        mut ended: impl FnMut(Code) + Send + 'static,
+    ) -> Response<Body> {
+        let Self { wants_version, position } = self;
+        let id = response.headers().get(REQUEST_ID).cloned();
+        let headers = response.headers_mut();
+        // SpiceDB had the version in the headers for long, and has it in the trailers now. Clients read either.
+        if wants_version {
+            headers.insert(VERSION, OUR_VERSION);
+        }
+        let Some(code) = code_in(headers) else {
+            // The status comes after the body, and so do these trailers.
+            return response.map(|body| {
+                Body::new(body.map_frame(move |mut frame| {
+                    if let Some(trailers) = frame.trailers_mut() {
+                        if let Some(code) = code_in(trailers) {
+                            ended(code);
+                        }
+                        number_instead_of_code(trailers);
+                        add_trailers(trailers, id.as_ref(), position);
+                        if wants_version {
+                            trailers.insert(VERSION, OUR_VERSION);
+                        }
+                    }
+                    frame
+                }))
+            });
+        };
+        ended(code);
+        // An answer without a body: its headers are its trailers.
+        if code == Code::Unimplemented && !headers.contains_key(MESSAGE) {
+            headers.insert(MESSAGE, HeaderValue::from_static("this server does not have the method that was called"));
+        }
+        number_instead_of_code(headers);
+        add_trailers(headers, id.as_ref(), position);
+        response
+    }
+}
+
+fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Option<NodePosition>) {
+    if let Some(id) = id {
+        trailers.insert(REQUEST_ID, id.clone());
+        trailers.insert(EARLIER_REQUEST_ID, id.clone());
+    }
+    if let Some(NodePosition { node_id, applied }) = position {
+        trailers.insert(NODE, HeaderValue::from(node_id));
+        trailers.insert(APPLIED, unrepeated(HeaderValue::from(applied.index())));
+    }
+    trailers.insert(DISPATCHED, HeaderValue::from_static("1"));
+    trailers.insert(CACHED, HeaderValue::from_static("0"));
+}
+
+// Outgoing answers: reading the status of the call, and holding resources until the answer is sent.
+//
+// The status of a call is in the headers of an answer without a body, otherwise in the trailers after the body.
+
+/// The header with the status code.
+pub(crate) const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// Whether the call has ended with these headers, so that no body follows.
+pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
+    headers.contains_key(STATUS)
+}
+
+/// The code of the call, if it has ended with these headers or trailers.
+pub(crate) fn code_in(headers: &HeaderMap) -> Option<Code> {
+    headers.get(STATUS).map(|status| Code::from_bytes(status.as_bytes()))
+}
+
+/// Marks the value of a header that hardly ever repeats, so that HTTP/2 does not remember it for later answers. To search
+/// and replace such values costs more than it saves, and they would push out those that do repeat.
+pub(crate) fn unrepeated(mut value: HeaderValue) -> HeaderValue {
+    value.set_sensitive(true);
+    value
+}
+
+/// Calls `ended` with the code of the call, which may be in the headers or the trailers. `ended` is dropped with the
+/// answer, called or not.
+pub(crate) fn follow(response: Response<Body>, mut ended: impl FnMut(Code) + Send + 'static) -> Response<Body> {
+    let mut look = move |headers: &HeaderMap| {
+        if let Some(code) = code_in(headers) {
+            ended(code);
+        }
+    };
+    look(response.headers());
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            if let Some(trailers) = frame.trailers_ref() {
+                look(trailers);
+            }
+            frame
+        }))
+    })
+}
+
+/// Keeps `held` until the answer has been sent.
+pub(crate) fn hold<T: Send + 'static>(response: Response<Body>, held: T) -> Response<Body> {
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _held = &held;
+            frame
+        }))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use http::HeaderValue;
+    use http_body_util::Full;
+    use parking_lot::Mutex;
+    use quorate_core::model::Revision;
+    use tonic::codegen::Bytes;
+
+    use super::*;
+    use crate::response::STATUS;
+
+    const POSITION: Option<NodePosition> = Some(NodePosition { node_id: 2, applied: Revision::new(41) });
+    const NOT_SERVED: &str = "12";
+
+    fn annotate(response: Response<Body>, wants_version: bool, position: Option<NodePosition>) -> Response<Body> {
+        ResponseTrailers { wants_version, position }.add(response, |_| {})
+    }
+
+    fn answer(headers: &[(HeaderName, &'static str)], body: Body) -> Response<Body> {
+        let mut response = Response::new(body);
+        for (name, value) in headers {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        response
+    }
+
+    #[tokio::test]
+    async fn trailers_name_the_request_behind_a_body_and_in_an_answer_without_one() {
+        let status = HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))]);
+        let body = Full::new(tonic::codegen::Bytes::from_static(b"message"));
+        let body = body.with_trailers(std::future::ready(Some(Ok::<_, std::convert::Infallible>(status))));
+        let response = annotate(answer(&[(REQUEST_ID, "id-1")], Body::new(body)), false, POSITION);
+        assert!(!response.headers().contains_key(VERSION) && !response.headers().contains_key(DISPATCHED));
+        let collected = response.into_body().collect().await.expect("whole");
+        let trailers = collected.trailers().expect("there were some");
+        assert!(!trailers.contains_key(VERSION));
+        for (name, value) in [(STATUS, "0"), (REQUEST_ID, "id-1"), (EARLIER_REQUEST_ID, "id-1"), (DISPATCHED, "1")] {
+            assert_eq!(trailers[&name], value, "{name}");
+        }
+        assert_eq!((&trailers[&NODE], &trailers[&APPLIED]), (&HeaderValue::from(2), &HeaderValue::from(41)));
+        let response = annotate(answer(&[(REQUEST_ID, "id-2"), (STATUS, "5")], Body::empty()), true, None);
+        assert!(!response.headers().contains_key(NODE));
+        for (name, value) in [(EARLIER_REQUEST_ID, "id-2"), (CACHED, "0")] {
+            assert_eq!(response.headers()[&name], value, "{name}");
+        }
+        assert_eq!(response.headers()[VERSION], OUR_VERSION);
+        assert!(!response.headers().contains_key(MESSAGE));
+    }
+
+    #[tokio::test]
+    async fn whoever_asks_for_the_version_finds_that_of_a_release_with_ours_behind_it() {
+        let body = Full::new(tonic::codegen::Bytes::from_static(b"message"));
+        let body = body.with_trailers(std::future::ready(Some(Ok::<_, std::convert::Infallible>(HeaderMap::new()))));
+        let response = annotate(answer(&[], Body::new(body)), true, None);
+        let told = response.headers()[VERSION].to_str().expect("text").to_owned();
+        let (release, build) = told.split_once('+').expect("metadata of the build");
+        let numbers: Vec<u32> = release[1..].split('.').map(|part| part.parse().expect("a number")).collect();
+        assert!(release.starts_with('v') && numbers.len() == 3, "{told}");
+        assert_eq!(build, concat!("quorate.", env!("CARGO_PKG_VERSION")));
+        assert!(build.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)), "{build}");
+        let collected = response.into_body().collect().await.expect("whole");
+        assert_eq!(collected.trailers().expect("there were some")[VERSION], told);
+    }
+
+    #[test]
+    fn what_is_not_served_says_so_and_what_says_more_is_left_alone() {
+        let silent = annotate(answer(&[(STATUS, NOT_SERVED)], Body::empty()), false, None);
+        assert!(silent.headers()[MESSAGE].to_str().expect("text").contains("does not have"));
+        let told = annotate(answer(&[(STATUS, NOT_SERVED), (MESSAGE, "why")], Body::empty()), false, None);
+        assert_eq!(told.headers()[MESSAGE], "why");
+    }
+
+    fn status(code: &'static str) -> HeaderMap {
+        HeaderMap::from_iter([(STATUS, HeaderValue::from_static(code))])
+    }
+
+    #[tokio::test]
+    async fn the_code_is_found_behind_a_body_and_in_an_answer_without_one() {
+        let codes = Arc::new(Mutex::new(Vec::new()));
+        let note = || {
+            let codes = Arc::clone(&codes);
+            move |code| codes.lock().push(code)
+        };
+        let mut bare = Response::new(Body::empty());
+        *bare.headers_mut() = status("5");
+        assert!(has_ended(bare.headers()));
+        drop(follow(bare, note()));
+        assert_eq!(*codes.lock(), [Code::NotFound], "without reading the body");
+        let body = Full::new(Bytes::from_static(b"message")).with_trailers(std::future::ready(Some(Ok(status("8")))));
+        let response = Response::new(Body::new(body.map_err(|error: Infallible| error)));
+        assert!(!has_ended(response.headers()));
+        let response = follow(response, note());
+        assert_eq!(codes.lock().len(), 1, "not before the trailers");
+        response.into_body().collect().await.expect("whole");
+        assert_eq!(*codes.lock(), [Code::NotFound, Code::ResourceExhausted]);
+        assert_eq!(Arc::strong_count(&codes), 1, "dropped with the answer");
+    }
+
+    #[tokio::test]
+    async fn what_is_held_is_dropped_with_the_answer() {
+        let held = Arc::new(());
+        let response = hold(Response::new(Body::new(Full::new(Bytes::from_static(b"message")))), Arc::clone(&held));
+        assert_eq!(Arc::strong_count(&held), 2);
+        let mut body = response.into_body();
+        body.frame().await.expect("the message").expect("whole");
+        assert_eq!(Arc::strong_count(&held), 2, "until it is gone");
+        drop(body);
+        assert_eq!(Arc::strong_count(&held), 1);
+    }
+}

@@ -1,0 +1,502 @@
+//! The public servers: one listener for all gRPC services, and one each for the JSON gateway and the console, from the
+//! first connection to the end of the last.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use futures::TryStreamExt as _;
+use http::{Request, Response};
+use quorate_audit::AuditLog;
+use quorate_core::model::limits;
+use quorate_gate::authzen::PublicAddress;
+use quorate_runtime::log_warn;
+use quorate_runtime::security::{Keyring, Listener};
+use quorate_service::{ClusterAdmin, Services};
+use quorate_wire::authzed::v1::experimental_service_server::ExperimentalServiceServer;
+use quorate_wire::authzed::v1::permissions_service_server::PermissionsServiceServer;
+use quorate_wire::authzed::v1::schema_service_server::SchemaServiceServer;
+use quorate_wire::authzed::v1::watch_service_server::WatchServiceServer;
+use quorate_wire::openfga::v1::open_fga_service_server::OpenFgaServiceServer;
+use quorate_wire::quorate::v1::backup_service_server::BackupServiceServer;
+use quorate_wire::quorate::v1::cluster_service_server::ClusterServiceServer;
+use quorate_wire::quorate::v1::connector_service_server::ConnectorServiceServer;
+use quorate_wire::quorate::v1::consistency_service_server::ConsistencyServiceServer;
+use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
+use quorate_wire::quorate::v1::history_service_server::HistoryServiceServer;
+use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
+use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanServiceServer;
+use quorate_wire::quorate::v1::schema_shadow_service_server::SchemaShadowServiceServer;
+use quorate_wire::quorate::v1::schema_version_service_server::SchemaVersionServiceServer;
+use quorate_wire::quorate::v1::store_service_server::StoreServiceServer;
+use quorate_wire::quorate::v1::suspension_service_server::SuspensionServiceServer;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::codec::CompressionEncoding;
+use tonic::server::NamedService as _;
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic_health::ServingStatus;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
+use tower::{Layer, Service};
+
+use crate::admin::{
+    Backup, Cluster, Connectors, Consistency, Edge, History, Keys, SchemaHistory, SchemaPlanning, Shadows, Stores,
+    Suspensions,
+};
+use crate::audit::Recorder;
+use crate::auth::RequireKey;
+use crate::authority::AuthorityRewriter;
+use crate::authzed::{Experimental, Permissions, Schema, Watch};
+use crate::connection_auth::ConnectionAuth;
+use crate::decompression::Decompression;
+use crate::issuer_wait::IssuerWait;
+use crate::methods::CallInfo;
+use crate::middleware::{AnswerFuture, MiddlewareLayer, ServerMiddleware, ServiceMiddleware, WithMiddleware, boxed};
+use crate::openfga::Openfga;
+use crate::quotas::{Quotas, RequestLimits};
+use crate::response::ResponseMeta;
+use crate::store_selector::{LanguageLookup, languages};
+use crate::{console, gateway, http1, monitoring};
+
+/// The names in the health service; `""` is the node as a whole. Administration is not included, since it works before
+/// the node is a member.
+const HEALTH_NAMES: [&str; 5] = [
+    "",
+    "authzed.api.v1.PermissionsService",
+    "authzed.api.v1.SchemaService",
+    "authzed.api.v1.WatchService",
+    "openfga.v1.OpenFGAService",
+];
+
+/// The maximum size of a message to services that only take a few names, such as those without a key.
+const OPEN_MESSAGE_BYTES: usize = 64 << 10;
+
+/// The maximum number of concurrent requests on one connection.
+const STREAMS_PER_CONNECTION: u32 = 1024;
+/// The maximum size of all headers of a request.
+const HEADER_BYTES: u32 = 16 << 10;
+/// The maximum number, on one connection, of streams that the client reset before they were processed, and of streams
+/// that the server reset because of the client's errors. With more, the connection ends (CVE-2023-44487,
+/// CVE-2025-8671).
+const PENDING_RESETS: usize = 20;
+const LOCAL_RESETS: usize = 1_024;
+/// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for running requests to end after the node is told to stop.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// The services to serve.
+pub struct ApiServices {
+    /// The use cases.
+    pub services: Arc<Services>,
+    /// Administration of the node.
+    pub cluster: Arc<dyn ClusterAdmin>,
+    /// The audit log, if there is one.
+    pub audit: Option<Arc<AuditLog>>,
+}
+
+/// The routes of a server, the way to find the languages of its stores, and the shortcut for the busiest routes.
+type Served = (Routes, LanguageLookup, Shortcut<Guarded<PermissionsServer>, Guarded<OpenfgaServer>>);
+
+/// An error that ended the server, or prevented its start.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The descriptors built into the program are invalid.
+    #[error("server reflection: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// The listener failed.
+    #[error("the public API stopped: {0}")]
+    Transport(#[from] tonic::transport::Error),
+    /// The listener of the gateway failed.
+    #[error("the JSON gateway stopped: {0}")]
+    Gateway(std::io::Error),
+    /// The listener of the console failed.
+    #[error("the console stopped: {0}")]
+    Console(std::io::Error),
+    /// The listener of the metrics failed.
+    #[error("the listener of the metrics stopped: {0}")]
+    Metrics(std::io::Error),
+}
+
+/// The listeners for clients.
+pub struct Listeners {
+    /// For gRPC.
+    pub grpc: Listener,
+    /// For JSON over HTTP.
+    pub gateway: Option<Listener>,
+    /// Where clients reach the gateway; `None` if nobody knows.
+    pub gateway_address: Option<PublicAddress>,
+    /// Origins of web pages that may call the gateway from a browser.
+    pub allowed_origins: Vec<String>,
+    /// For the console.
+    pub console: Option<Listener>,
+    /// For metrics, liveness and readiness.
+    pub metrics: Option<Listener>,
+    /// The age at which a connection of a client gets no new requests. What runs on it goes on, however long it takes:
+    /// lists, watches, edges.
+    pub connection_age: Option<Duration>,
+}
+
+/// Serves `api` on `listeners` until `shutdown`, then lets running requests end within ten seconds.
+///
+/// Health and reflection need no key. Health says SERVING once the node has caught up with its cluster, until it
+/// stops.
+pub async fn serve(
+    listeners: Listeners,
+    api: ApiServices,
+    keyring: Arc<Keyring>,
+    limits: RequestLimits,
+    shutdown: CancellationToken,
+) -> Result<(), ServeError> {
+    serve_routes(listeners, api, keyring, limits, shutdown, |api, key, reporter| {
+        let languages = languages(&api.services);
+        let busiest =
+            CheckServices { permissions: permissions(&api.services, &key), openfga: openfga(&api.services, &key) };
+        Ok((routes(api, key, reporter)?, languages, Shortcut(Some(busiest))))
+    })
+    .await
+}
+
+/// Like [`serve`], with routes made by `routes` from `api`, a way to find the languages of stores, and a shortcut for
+/// the busiest of the routes.
+pub(crate) async fn serve_routes(
+    listeners: Listeners,
+    api: ApiServices,
+    keyring: Arc<Keyring>,
+    limits: RequestLimits,
+    shutdown: CancellationToken,
+    routes: impl FnOnce(ApiServices, RequireKey, HealthReporter) -> Result<Served, ServeError>,
+) -> Result<(), ServeError> {
+    let reporter = HealthReporter::new();
+    let (observed, readiness) = (Arc::clone(&api.cluster), api.services.readiness());
+    let reporting = report_health(reporter.clone(), api.services.readiness(), shutdown.clone());
+    let meta = ResponseMeta::new(Arc::clone(&api.cluster));
+    let recorder = Recorder::new(api.audit.clone(), Arc::clone(&api.cluster));
+    let key = RequireKey::new(keyring, Quotas::new(limits).with_door(api.services.door()), recorder);
+    let outer = ServerMiddleware { connection: ConnectionAuth::by_key(key.clone()), meta };
+    let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
+    let gateway = async {
+        let router = || {
+            let router = gateway::router(routes.clone(), key.clone(), languages, listeners.gateway_address);
+            gateway::allow(router, &listeners.allowed_origins)
+        };
+        let age = listeners.connection_age;
+        serve_http(listeners.gateway, router, age, shutdown.clone()).await.map_err(ServeError::Gateway)
+    };
+    let console = async {
+        let router = || console::router(routes.clone(), key.clone());
+        serve_http(listeners.console, router, None, shutdown.clone()).await.map_err(ServeError::Console)
+    };
+    let operator = async {
+        let router = || monitoring::router(observed, readiness);
+        serve_http(listeners.metrics, router, None, shutdown.clone()).await.map_err(ServeError::Metrics)
+    };
+    let server = match listeners.connection_age {
+        // Without a time of grace, which would cut off running requests.
+        Some(age) => Server::builder().max_connection_age(age),
+        None => Server::builder(),
+    };
+    let router = server
+        .max_concurrent_streams(STREAMS_PER_CONNECTION)
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_max_header_list_size(HEADER_BYTES)
+        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS))
+        .http2_max_local_error_reset_streams(Some(LOCAL_RESETS))
+        .layer(IssuerWait(Arc::clone(key.keyring())))
+        .layer(MiddlewareLayer(outer))
+        .layer(shortcut)
+        .add_routes(routes.clone());
+    let stop = shutdown.clone().cancelled_owned();
+    let connections = listeners.grpc.into_stream().map_ok(AuthorityRewriter::new);
+    let grpc = async { Ok(router.serve_with_incoming_shutdown(connections, stop).await?) };
+    let serving = async { tokio::try_join!(grpc, gateway, console, operator).map(|((), (), (), ())| ()) };
+    let overdue = async {
+        tokio::join!(reporting, shutdown.cancelled());
+        tokio::time::sleep(GRACE).await;
+    };
+    tokio::select! {
+        ended = serving => ended,
+        () = overdue => {
+            log_warn!(grace = ?GRACE, "requests were still running when the time to finish them was over");
+            Ok(())
+        }
+    }
+}
+
+/// All services, with their key check.
+pub(crate) fn routes(api: ApiServices, key: RequireKey, reporter: HealthReporter) -> Result<Routes, ServeError> {
+    // A client that compresses does so for all services on its connection.
+    let health = HealthServer::new(HealthService::from_health_reporter(reporter))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let (newer, older) = (reflection().build_v1()?, reflection().build_v1alpha()?);
+    let newer = newer.max_decoding_message_size(OPEN_MESSAGE_BYTES).accept_compressed(CompressionEncoding::Gzip);
+    let older = older.max_decoding_message_size(OPEN_MESSAGE_BYTES).accept_compressed(CompressionEncoding::Gzip);
+    let open = Routes::new(accepting_s2(health, OPEN_MESSAGE_BYTES))
+        .add_service(accepting_s2(newer, OPEN_MESSAGE_BYTES))
+        .add_service(accepting_s2(older, OPEN_MESSAGE_BYTES));
+    Ok(with_services(open, api, &key))
+}
+
+/// Adds the services that require a key to `open`.
+pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) -> Routes {
+    let (permissions, openfga) = (permissions(&api.services, key), openfga(&api.services, key));
+    let schema = SchemaServiceServer::new(Schema::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    let experimental = ExperimentalServiceServer::new(Experimental::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    let plans = SchemaPlanServiceServer::new(SchemaPlanning::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let versions = SchemaVersionServiceServer::new(SchemaHistory::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let shadows = SchemaShadowServiceServer::new(Shadows::new(Arc::clone(&api.services), Arc::clone(&api.cluster)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let consistency = ConsistencyServiceServer::new(Consistency::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let edge = EdgeServiceServer::new(Edge::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    let suspensions = SuspensionServiceServer::new(Suspensions::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let connectors = ConnectorServiceServer::new(Connectors::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    let stores = StoreServiceServer::new(Stores::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let history = HistoryServiceServer::new(History::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let watch = WatchServiceServer::new(Watch::new(api.services))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    let backup = BackupServiceServer::new(Backup::new(Arc::clone(&api.cluster)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
+    let cluster = ClusterServiceServer::new(Cluster::new(api.cluster)).accept_compressed(CompressionEncoding::Gzip);
+    open.add_service(permissions)
+        .add_service(openfga)
+        .add_service(guarded(schema, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(experimental, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(watch, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(plans, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(versions, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(shadows, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(consistency, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(edge, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(keys, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(suspensions, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(stores, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(history, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(connectors, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(backup, key, limits::MESSAGE_BYTES))
+}
+
+/// The service of relationships and checks, with its key check.
+fn permissions(services: &Arc<Services>, key: &RequireKey) -> Guarded<PermissionsServer> {
+    let permissions = PermissionsServer::new(Permissions::new(Arc::clone(services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    guarded(permissions, key, limits::MESSAGE_BYTES)
+}
+
+/// The service of OpenFGA's clients, with its key check.
+fn openfga(services: &Arc<Services>, key: &RequireKey) -> Guarded<OpenfgaServer> {
+    let openfga = OpenfgaServer::new(Openfga::new(Arc::clone(services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
+    guarded(openfga, key, limits::MESSAGE_BYTES)
+}
+
+/// Wraps `service` so that it also accepts the compression of AuthZed's clients. `most` is the maximum size of a
+/// message in bytes.
+fn accepting_s2<S>(service: S, most: usize) -> WithMiddleware<Decompression, S> {
+    MiddlewareLayer(Decompression { most }).layer(service)
+}
+
+/// Wraps `service` so that it needs a key. `most` is the maximum size of a message in bytes.
+fn guarded<S>(service: S, key: &RequireKey, most: usize) -> Guarded<S> {
+    MiddlewareLayer(ServiceMiddleware { key: key.clone(), decompression: Decompression { most } }).layer(service)
+}
+
+/// Serves the result of `router`, if there is a listener.
+async fn serve_http(
+    listener: Option<Listener>,
+    router: impl FnOnce() -> Router,
+    connection_age: Option<Duration>,
+    shutdown: CancellationToken,
+) -> std::io::Result<()> {
+    match listener {
+        Some(listener) => http1::serve(listener, router(), connection_age, shutdown).await,
+        None => Ok(()),
+    }
+}
+
+/// Reports the health for load balancers: the node is ready once it has caught up with its cluster, until it stops or
+/// is removed. Ends after `shutdown`.
+async fn report_health(reporter: HealthReporter, mut readiness: watch::Receiver<bool>, shutdown: CancellationToken) {
+    loop {
+        let ready = *readiness.borrow_and_update();
+        report(&reporter, if ready { ServingStatus::Serving } else { ServingStatus::NotServing }).await;
+        tokio::select! {
+            // An error means that the services are gone, and so is the server.
+            Ok(()) = readiness.changed() => {}
+            () = shutdown.cancelled() => break,
+        }
+    }
+    report(&reporter, ServingStatus::NotServing).await;
+}
+
+async fn report(reporter: &HealthReporter, status: ServingStatus) {
+    for name in HEALTH_NAMES {
+        reporter.set_service_status(name, status).await;
+    }
+}
+
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(quorate_wire::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        // The protocol between nodes is not served here.
+        .with_service_name("authzed.api.v1.PermissionsService")
+        .with_service_name("authzed.api.v1.SchemaService")
+        .with_service_name("authzed.api.v1.WatchService")
+        .with_service_name("authzed.api.v1.ExperimentalService")
+        .with_service_name("openfga.v1.OpenFGAService")
+        .with_service_name("quorate.v1.ClusterService")
+        .with_service_name("quorate.v1.SchemaPlanService")
+        .with_service_name("quorate.v1.SchemaVersionService")
+        .with_service_name("quorate.v1.SchemaShadowService")
+        .with_service_name("quorate.v1.ConsistencyService")
+        .with_service_name("quorate.v1.EdgeService")
+        .with_service_name("quorate.v1.KeyService")
+        .with_service_name("quorate.v1.HistoryService")
+        .with_service_name("quorate.v1.SuspensionService")
+        .with_service_name("quorate.v1.StoreService")
+        .with_service_name("quorate.v1.ConnectorService")
+        .with_service_name("grpc.health.v1.Health")
+}
+
+// A shortcut to the services that answer checks, which get most calls: that of SpiceDB's clients, and that of
+// OpenFGA's. The router would wrap the bodies of the request and of the answer twice more, copy the service for each
+// call, and search for it by the path.
+
+/// A service with its key check.
+pub(crate) type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
+/// The service of relationships and checks.
+pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
+/// The service of OpenFGA's clients.
+pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
+
+/// The services that get most calls.
+#[derive(Clone)]
+pub(crate) struct CheckServices<P, O> {
+    pub(crate) permissions: P,
+    pub(crate) openfga: O,
+}
+
+/// A layer that passes the known calls of the busiest services to them, and all other calls to the router. Without
+/// services, the router gets all calls.
+#[derive(Clone)]
+pub(crate) struct Shortcut<P, O>(pub(super) Option<CheckServices<P, O>>);
+
+impl<P: Clone, O: Clone, S> Layer<S> for Shortcut<P, O> {
+    type Service = WithShortcut<P, O, S>;
+
+    fn layer(&self, router: S) -> Self::Service {
+        WithShortcut { busiest: self.0.clone(), router }
+    }
+}
+
+/// A router behind a [`Shortcut`].
+#[derive(Clone)]
+pub(crate) struct WithShortcut<P, O, S> {
+    busiest: Option<CheckServices<P, O>>,
+    router: S,
+}
+
+impl<P, O, S> Service<Request<Body>> for WithShortcut<P, O, S>
+where
+    P: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>>,
+    O: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>>,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = AnswerFuture<Infallible>;
+
+    /// Services of gRPC are always ready.
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.router.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let method = CallInfo::method(&mut request);
+        match (&mut self.busiest, method.map(|method| method.service)) {
+            (Some(busiest), Some(PermissionsServer::NAME)) => busiest.permissions.call(request),
+            (Some(busiest), Some(OpenfgaServer::NAME)) => busiest.openfga.call(request),
+            _ => boxed(self.router.call(request)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A service whose answers have this status.
+    fn answering(
+        status: u16,
+    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>> + Clone
+    {
+        tower::service_fn(move |_: Request<Body>| -> AnswerFuture<Infallible> {
+            let answer = Response::builder().status(status).body(Body::empty()).expect("valid");
+            Box::pin(std::future::ready(Ok(answer)))
+        })
+    }
+
+    #[tokio::test]
+    async fn only_known_calls_of_the_busiest_services_pass_by_the_router() {
+        for (path, expected) in [
+            ("/authzed.api.v1.PermissionsService/CheckPermission", 201_u16),
+            ("/authzed.api.v1.PermissionsService/Unknown", 203),
+            ("/authzed.api.v1.PermissionsService/", 203),
+            ("/authzed.api.v1.SchemaService/ReadSchema", 203),
+            ("/openfga.v1.OpenFGAService/Check", 202),
+            ("/openfga.v1.OpenFGAService/Unknown", 203),
+        ] {
+            let request = || Request::builder().uri(path).body(Body::empty()).expect("valid");
+            let busiest = CheckServices { permissions: answering(201), openfga: answering(202) };
+            for (layer, expected) in [(Shortcut(Some(busiest)), expected), (Shortcut(None), 203)] {
+                let answer = layer.layer(answering(203)).call(request()).await;
+                assert_eq!(answer.unwrap_or_else(|never| match never {}).status().as_u16(), expected, "{path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The store of a call: the one named in its metadata, else the one that its key is bound to, else the default one.
+//! Also the schema version that the call names.
+//!
+//! Invariant: a key that is bound to stores can access no others, whatever the call names, and does not learn whether
+//! others exist.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::{Extensions, HeaderMap, HeaderName};
+use quorate_core::model::{Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreRecord, StoreRef, StoreUlid};
+use quorate_runtime::request_attributes::note_store;
+use quorate_runtime::telemetry::METRICS;
+use quorate_service::{Call, Services};
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+use crate::headers::refuse_contextual_tuples;
+use crate::methods::{CallInfo, Method};
+use crate::quotas::StoreRates;
+use crate::to_status;
+
+/// The id or the name of a store.
+const STORE: &str = "quorate-store";
+static STORE_HEADER: HeaderName = HeaderName::from_static(STORE);
+/// A version of the schema, as `quorate schema versions` lists it.
+const SCHEMA_VERSION: &str = "quorate-schema-version";
+static SCHEMA_VERSION_HEADER: HeaderName = HeaderName::from_static(SCHEMA_VERSION);
+
+/// Finds the schema language of the store of a request with these headers, and the id of this store.
+pub(crate) type LanguageLookup =
+    Arc<dyn Fn(&HeaderMap, StoreSelector) -> BoxFuture<'static, Result<(Language, StoreUlid), Error>> + Send + Sync>;
+
+/// The [`LanguageLookup`] of a server where all keys have the same services.
+pub(crate) fn languages(services: &Arc<Services>) -> LanguageLookup {
+    let services = Arc::clone(services);
+    Arc::new(move |_: &HeaderMap, asked: StoreSelector| asked.language(Arc::clone(&services)).boxed())
+}
+
+/// The data of a request that determines its store.
+#[derive(Debug)]
+pub(crate) struct StoreSelector {
+    named: Result<Option<StoreRef>, Error>,
+    /// The stores that the request's key is bound to.
+    bound: Option<Arc<[StoreRef]>>,
+    rates: Option<Arc<StoreRates>>,
+    /// The schema version that the request names.
+    version: Result<Option<SchemaVersionId>, Error>,
+}
+
+impl StoreSelector {
+    pub(crate) fn of(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        Self::of_called(metadata, extensions.get::<CallInfo>())
+    }
+
+    /// Like [`Self::of`], with the known data about the call.
+    pub(crate) fn of_called(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
+        Self {
+            named: named(metadata),
+            bound: called.and_then(|called| called.bound.clone()),
+            rates: called.and_then(|called| called.rates.clone()),
+            version: of_question(metadata, called.and_then(|called| called.method)),
+        }
+    }
+
+    /// Sets the store, for a protocol whose messages name it.
+    pub(crate) fn about(self, store: StoreRef) -> Self {
+        Self { named: Ok(Some(store)), ..self }
+    }
+
+    /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
+    pub(crate) async fn reach(self, services: &Services, call: Call) -> Result<Call, Status> {
+        let call = Call { version: self.version.clone().map_err(to_status)?, ..call };
+        if let Self { named: Ok(None), bound: None, .. } = self {
+            return Ok(call);
+        }
+        let found = Box::pin(self.find(services, call)).await.map_err(to_status)?;
+        Ok(Call { store: found.id, language: found.language, ..call })
+    }
+
+    /// Finds the store of the request.
+    pub(crate) async fn find(self, services: &Services, call: Call) -> Result<StoreRecord, Error> {
+        if let Self { named: Ok(None), bound: None, .. } = self {
+            return Ok(StoreRecord::of_default());
+        }
+        let found = look(services, call.deadline, self.named?, self.bound.as_deref()).await?;
+        note_store(found.ulid);
+        METRICS.store_calls.count(found.ulid);
+        if let Some(rates) = self.rates.filter(|_| found.id != StoreId::DEFAULT) {
+            rates.count(&found)?;
+        }
+        Ok(found)
+    }
+
+    /// Finds the schema language and the id of the request's store. Does not count the request, because a call follows.
+    pub(crate) async fn language(self, services: Arc<Services>) -> Result<(Language, StoreUlid), Error> {
+        let deadline = Instant::now() + services.request_timeout();
+        let StoreRecord { language, ulid, .. } = look(&services, deadline, self.named?, self.bound.as_deref()).await?;
+        Ok((language, ulid))
+    }
+}
+
+async fn look(
+    services: &Services,
+    deadline: Instant,
+    named: Option<StoreRef>,
+    bound: Option<&[StoreRef]>,
+) -> Result<StoreRecord, Error> {
+    match (named, bound) {
+        (None, None) => Ok(StoreRecord::of_default()),
+        (Some(named), None) => services.find_store(&named, deadline).await,
+        (named, Some(bound)) => within(services, deadline, named, bound).await,
+    }
+}
+
+/// The named store, if it is one of `bound`.
+async fn within(
+    services: &Services,
+    deadline: Instant,
+    named: Option<StoreRef>,
+    bound: &[StoreRef],
+) -> Result<StoreRecord, Error> {
+    const SEVERAL: &str = "the key is bound to several stores; choose one with the metadata `quorate-store`";
+    const OTHERS: &str = "the key is not bound to the store that the request names";
+    let named = match (named, bound) {
+        (Some(named), _) => named,
+        (None, [only]) => return services.find_store(only, deadline).await,
+        (None, _) => return Err(Error::new(ErrorCode::InvalidArgument, SEVERAL)),
+    };
+    match services.find_store(&named, deadline).await {
+        // The key may be bound to the store's name and the request have its id, or the reverse.
+        Ok(found) if bound.iter().any(|one| found.is_called(one)) => Ok(found),
+        Err(error) if error.code != ErrorCode::UnknownStore || bound.contains(&named) => Err(error),
+        Ok(_) | Err(_) => Err(Error::new(ErrorCode::ScopeMissing, OTHERS)),
+    }
+}
+
+fn named(metadata: &MetadataMap) -> Result<Option<StoreRef>, Error> {
+    let headers: &HeaderMap = metadata.as_ref();
+    let mut values = headers.get_all(&STORE_HEADER).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(Error::new(ErrorCode::InvalidArgument, "quorate-store is given twice; name one store"));
+    }
+    let called = String::from_utf8_lossy(value.as_bytes()).parse::<StoreRef>();
+    called.map(Some).map_err(|error| Error::new(ErrorCode::InvalidArgument, format!("quorate-store: {error}")))
+}
+
+/// The schema version in a request. Only questions may name one.
+fn of_question(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
+    method.map_or(Ok(()), |method| refuse_contextual_tuples(metadata, method)).and_then(|()| version(metadata, method))
+}
+
+/// The schema version for a request, if the call uses a schema.
+fn version(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
+    let headers: &HeaderMap = metadata.as_ref();
+    let mut values = headers.get_all(&SCHEMA_VERSION_HEADER).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if let Some(method) = method.filter(|method| !method.takes_version()) {
+        let message = format!("{SCHEMA_VERSION} is not supported by {}; omit it", method.name);
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    if values.next().is_some() {
+        let message = format!("{SCHEMA_VERSION} is given twice; name one version");
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    String::from_utf8_lossy(value.as_bytes()).parse().map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Language, StoreName};
+    use quorate_service::FeatureLevel;
+    use quorate_service::testing::{TestNode, call};
+
+    use super::*;
+
+    fn asked(named: &[&str], bound: Option<&[&str]>) -> StoreSelector {
+        let mut metadata = MetadataMap::new();
+        for name in named {
+            metadata.append(STORE, name.parse().expect("plain text"));
+        }
+        let bound = bound.map(|stores| stores.iter().map(|store| store.parse().expect("valid")).collect());
+        let mut extensions = Extensions::new();
+        extensions.insert(CallInfo { bound, ..CallInfo::default() });
+        StoreSelector::of(&metadata, &extensions)
+    }
+
+    #[tokio::test]
+    async fn a_key_reaches_what_it_is_bound_to_and_any_other_all() {
+        let (node, services) = TestNode::start();
+        node.raise(FeatureLevel::new(4));
+        let mut ids = Vec::new();
+        for name in ["one", "two"] {
+            let name = StoreName::new(name).expect("valid");
+            let created = services.create_store(call(), name, Language::Spicedb).await.expect("a new name");
+            ids.push(created.store.ulid.to_string());
+        }
+        let (one, two) = (ids[0].as_str(), ids[1].as_str());
+        use ErrorCode::{InvalidArgument, ScopeMissing, UnknownStore};
+        /// The named stores, the stores that the key is bound to, and the expected result.
+        type Case<'a> = (&'a [&'a str], Option<&'a [&'a str]>, Result<&'a str, ErrorCode>);
+        let cases: &[Case<'_>] = &[
+            (&[], None, Ok("default")),
+            (&["default"], None, Ok("default")),
+            (&["two"], None, Ok("two")),
+            (&[two], None, Ok("two")),
+            (&["three"], None, Err(UnknownStore)),
+            (&["Two!"], None, Err(InvalidArgument)),
+            (&["one", "one"], None, Err(InvalidArgument)),
+            (&[], Some(&["one"]), Ok("one")),
+            (&["one"], Some(&["one"]), Ok("one")),
+            (&[one], Some(&["one"]), Ok("one")),
+            (&["one"], Some(&["two", one]), Ok("one")),
+            (&["default"], Some(&["one"]), Err(ScopeMissing)),
+            (&["two"], Some(&["one"]), Err(ScopeMissing)),
+            (&["three"], Some(&["one"]), Err(ScopeMissing)),
+            (&["three"], Some(&["three"]), Err(UnknownStore)),
+            (&[], Some(&["three"]), Err(UnknownStore)),
+            (&[], Some(&["one", "two"]), Err(InvalidArgument)),
+            (&["two"], Some(&["one", "two"]), Ok("two")),
+        ];
+        for (named, bound, expected) in cases {
+            let found = asked(named, *bound).find(&services, call()).await;
+            let found = found.map(|store| store.name.to_string()).map_err(|error| error.code);
+            assert_eq!(found, expected.map(str::to_owned), "{named:?} {bound:?}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Sends audit lines to an OpenTelemetry collector, by OTLP over gRPC. Each line is the body of one record.
+//!
+//! Lines are sent again until the collector accepts or rejects them. So it may get a line twice, if its answer is lost.
+
+use std::error::Error as _;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use jiff::Timestamp;
+use percent_encoding::percent_decode_str;
+use quorate_core::text_encoding;
+use serde::Deserialize;
+use tonic::client::Grpc;
+use tonic::metadata::MetadataMap;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
+
+use crate::otlp::{self, AnyValue, ExportLogsServiceRequest, ExportLogsServiceResponse, KeyValue, LogRecord};
+use crate::writer::WriteError;
+
+/// Time limit for the collector to accept a message.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// OpenTelemetry's variables for headers, such as a token. The first that is set counts.
+const HEADER_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_LOGS_HEADERS", "OTEL_EXPORTER_OTLP_HEADERS"];
+
+/// Where a collector is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CollectorOptions {
+    endpoint: Uri,
+    ca: Option<PathBuf>,
+}
+
+impl CollectorOptions {
+    /// The collector at `endpoint`. One of the authorities in the file `ca` must have signed its certificate; without
+    /// the file, one of the system's.
+    pub fn new(endpoint: &str, ca: Option<PathBuf>) -> Result<Self, &'static str> {
+        // The message omits the value, because it may contain a password.
+        const FORM: &str = "is not the address of a collector that speaks OTLP over gRPC; use http://HOST:PORT or \
+                            https://HOST:PORT, without a path";
+        let endpoint: Uri = endpoint.parse().map_err(|_| FORM)?;
+        let has_host = endpoint.authority().is_some_and(|at| !at.host().is_empty() && !at.as_str().contains('@'));
+        match endpoint.scheme_str() {
+            Some("http") if ca.is_some() => Err("begins with http://, so its authorities have no use; use https://"),
+            Some("http" | "https") if has_host && endpoint.path() == "/" => Ok(Self { endpoint, ca }),
+            Some(_) | None => Err(FORM),
+        }
+    }
+}
+
+/// A collector. The connection is made when it is needed.
+pub(crate) struct Collector {
+    endpoint: Endpoint,
+    client: Option<Grpc<Channel>>,
+    metadata: MetadataMap,
+    resource: otlp::Resource,
+}
+
+impl Collector {
+    /// Prepares to send the lines of the process `instance`.
+    pub(crate) fn open(options: &CollectorOptions, instance: &str) -> io::Result<Self> {
+        let mut endpoint = Endpoint::from(options.endpoint.clone()).connect_timeout(SEND_TIMEOUT);
+        if options.endpoint.scheme_str() == Some("https") {
+            let tls = match &options.ca {
+                None => ClientTlsConfig::new().with_native_roots(),
+                Some(path) => {
+                    let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", path.display()));
+                    let authorities = text_encoding::bytes_from_file(path).map_err(unreadable)?;
+                    ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities))
+                }
+            };
+            endpoint = endpoint.tls_config(tls).map_err(|error| io::Error::other(with_causes(&error)))?;
+        }
+        let set = HEADER_VARIABLES.into_iter().find_map(|name| Some((name, std::env::var(name).ok()?)));
+        let (name, text) = set.unwrap_or_default();
+        let invalid = || io::Error::other(format!("{name} is invalid; write it as NAME=VALUE,NAME=VALUE"));
+        let metadata = MetadataMap::from_headers(headers(&text).ok_or_else(invalid)?);
+        let attributes = vec![
+            KeyValue::text("service.name", "quorate"),
+            KeyValue::text("service.version", env!("CARGO_PKG_VERSION")),
+            KeyValue::text("service.instance.id", instance),
+        ];
+        Ok(Self { endpoint, client: None, metadata, resource: otlp::Resource { attributes } })
+    }
+
+    /// Sends whole lines, and waits for the collector's answer.
+    pub(crate) async fn send(&mut self, lines: &[u8]) -> Result<(), WriteError> {
+        let log_records: Vec<LogRecord> = String::from_utf8_lossy(lines).lines().map(record).collect();
+        let count = log_records.len() as u64;
+        let scope = Some(otlp::InstrumentationScope { name: "quorate.audit".to_owned() });
+        let scope_logs = vec![otlp::ScopeLogs { scope, log_records }];
+        let resource_logs = vec![otlp::ResourceLogs { resource: Some(self.resource.clone()), scope_logs }];
+        let mut request = Request::new(ExportLogsServiceRequest { resource_logs });
+        *request.metadata_mut() = self.metadata.clone();
+        let client = self.client.get_or_insert_with(|| Grpc::new(self.endpoint.connect_lazy()));
+        let export = async {
+            client.ready().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
+            let codec = ProstCodec::<ExportLogsServiceRequest, ExportLogsServiceResponse>::default();
+            client.unary(request, PathAndQuery::from_static(otlp::EXPORT), codec).await
+        };
+        let answer = tokio::time::timeout(SEND_TIMEOUT, export).await;
+        match answer {
+            Ok(Ok(answer)) => match answer.into_inner().partial_success.filter(|it| it.rejected_log_records > 0) {
+                None => Ok(()),
+                Some(partial) => {
+                    let lines = partial.rejected_log_records.unsigned_abs().min(count);
+                    Err(WriteError::Rejected { lines, why: partial.error_message })
+                }
+            },
+            Ok(Err(status)) => {
+                let why = status.source().map_or_else(|| status.message().to_owned(), with_causes);
+                let why = format!("{:?}: {why}", status.code());
+                Err(if may_pass(&status) {
+                    WriteError::Failed(why)
+                } else {
+                    WriteError::Rejected { lines: count, why }
+                })
+            }
+            Err(_) => {
+                // The connection may be dead without anybody having said so.
+                self.client = None;
+                Err(WriteError::Failed(format!("no answer within {SEND_TIMEOUT:?}")))
+            }
+        }
+    }
+}
+
+/// Whether the protocol allows to send the same records again. An error of this side has a source.
+fn may_pass(status: &Status) -> bool {
+    use Code as C;
+    let codes = [
+        C::Cancelled,
+        C::DeadlineExceeded,
+        C::ResourceExhausted,
+        C::Aborted,
+        C::OutOfRange,
+        C::Unavailable,
+        C::DataLoss,
+    ];
+    status.source().is_some() || codes.contains(&status.code())
+}
+
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut causes: Vec<String> =
+        std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string).collect();
+    causes.dedup();
+    causes.join(": ")
+}
+
+/// Reads `name=value,name=value`, with percent-encoded values.
+fn headers(text: &str) -> Option<HeaderMap> {
+    let header = |pair: &str| {
+        let (name, value) = pair.split_once('=')?;
+        let mut value = HeaderValue::from_bytes(&percent_decode_str(value.trim()).collect::<Vec<u8>>()).ok()?;
+        value.set_sensitive(true);
+        Some((HeaderName::try_from(name.trim()).ok()?, value))
+    };
+    text.split(',').filter(|pair| !pair.trim().is_empty()).map(header).collect()
+}
+
+fn record(line: &str) -> LogRecord {
+    #[derive(Default, Deserialize)]
+    struct Head<'a> {
+        time: &'a str,
+        kind: &'a str,
+    }
+    let Head { time, kind } = serde_json::from_str(line).unwrap_or_default();
+    let time = time.parse::<Timestamp>().ok().and_then(|time| u64::try_from(time.as_nanosecond()).ok()).unwrap_or(0);
+    LogRecord {
+        time_unix_nano: time,
+        severity_number: if kind == "gap" { otlp::WARN } else { otlp::INFO },
+        body: Some(AnyValue::text(line)),
+        attributes: vec![KeyValue::text("quorate.audit.kind", kind)],
+        observed_time_unix_nano: time,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_a_host_and_nothing_more() {
+        for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
+            assert!(CollectorOptions::new(good, None).is_ok(), "{good}");
+        }
+        for bad in ["", "collector:4317", "http://", "http://collector:4318/v1/logs", "https://me:pw@collector"] {
+            assert!(CollectorOptions::new(bad, None).is_err(), "{bad}");
+        }
+        assert!(CollectorOptions::new("http://collector:4317", Some("ca.pem".into())).is_err());
+    }
+
+    #[test]
+    fn headers_are_written_as_for_every_exporter() {
+        let found = headers("Authorization=Bearer%20a=, x-tenant = b,").expect("valid");
+        assert!(found["authorization"] == "Bearer a=" && found["x-tenant"] == "b");
+        assert_eq!(headers("").map(|none| none.len()), Some(0));
+        assert!(headers("token").is_none() && headers("a=%0a").is_none());
+    }
+}

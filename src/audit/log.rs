@@ -1,0 +1,349 @@
+//! An audit log: which calls get a line, and which outputs they wait for.
+//!
+//! Each output has its own queue, so that a slow collector costs the file no line. Calls wait only for the first
+//! output: the file, or, if there is none and their line is required, the collector.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::collector::Collector;
+use crate::file::FileSink;
+use crate::queue::{CallLines, Queue};
+use crate::rate_limit::LineRateLimit;
+use crate::writer::Sink;
+use crate::{
+    AuditMetrics, AuditPolicy, AuditTarget, AuditWriteFailed, CollectorOptions, Decisions, Kind, Line, QueueSlot,
+};
+
+/// The most lines a second about refused calls.
+const REFUSED_PER_SECOND: u32 = 10;
+
+/// The options of an audit log. It needs a file, a collector, or both.
+#[derive(Debug, Clone, Default)]
+pub struct AuditOptions {
+    /// The file, or standard output.
+    pub target: Option<AuditTarget>,
+    /// The collector.
+    pub collector: Option<CollectorOptions>,
+    /// The name of this process, for the collector and for `gap` lines.
+    pub instance: String,
+    /// Whether changes are refused if their line cannot be written.
+    pub required: bool,
+    /// Which reads are recorded.
+    pub policy: AuditPolicy,
+    /// Where lines are counted.
+    pub metrics: AuditMetrics,
+}
+
+impl AuditOptions {
+    /// The options of a log in one file that grows.
+    #[must_use]
+    pub fn of_file(path: PathBuf) -> Self {
+        Self { target: Some(AuditTarget::File { path, most_bytes: 0, keep: 0 }), ..Self::default() }
+    }
+}
+
+/// An audit log. Its writers run until this is dropped.
+pub struct AuditLog {
+    first: Queue,
+    /// The collector, if there is a file, too.
+    second: Option<Queue>,
+    has_file: bool,
+    required: bool,
+    policy: Arc<AuditPolicy>,
+    metrics: AuditMetrics,
+    refusals: Mutex<LineRateLimit>,
+    denials: Mutex<LineRateLimit>,
+}
+
+impl std::fmt::Debug for AuditLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AuditLog").field("policy", &self.policy).finish_non_exhaustive()
+    }
+}
+
+impl AuditLog {
+    /// Opens the file and starts the writers. The collector need not be reachable yet.
+    pub fn open(options: AuditOptions) -> io::Result<Self> {
+        let AuditOptions { target, collector, instance, required, policy, metrics } = options;
+        let file =
+            target.map(|target| Queue::start(Sink::File(FileSink::open(target)?), metrics.file.clone(), &instance));
+        let collector = collector.map(|options| {
+            let sink = Sink::Collector(Box::new(Collector::open(&options, &instance)?));
+            Queue::start(sink, metrics.collector.clone(), &instance)
+        });
+        let has_file = file.is_some();
+        let mut queues = file.into_iter().chain(collector);
+        Ok(Self {
+            first: queues.next().ok_or_else(|| io::Error::other("it has neither a file nor a collector"))??,
+            second: queues.next().transpose()?,
+            has_file,
+            required,
+            refusals: Mutex::new(LineRateLimit::new(REFUSED_PER_SECOND, Instant::now())),
+            denials: Mutex::new(LineRateLimit::new(policy.denied_per_second, Instant::now())),
+            policy: Arc::new(policy),
+            metrics,
+        })
+    }
+
+    /// Which reads are recorded.
+    #[must_use]
+    pub fn policy(&self) -> &Arc<AuditPolicy> {
+        &self.policy
+    }
+
+    /// The metrics of this log.
+    #[must_use]
+    pub fn metrics(&self) -> &AuditMetrics {
+        &self.metrics
+    }
+
+    fn queues(&self) -> impl Iterator<Item = &Queue> {
+        std::iter::once(&self.first).chain(&self.second)
+    }
+
+    /// Whether a read is in the sample.
+    #[must_use]
+    pub fn takes_this_read(&self) -> bool {
+        self.policy.reads_sampled > 0 && rand::random_range(0..self.policy.reads_sampled) == 0
+    }
+
+    /// Whether the rate allows one more line about a denial. If not, the denial is counted.
+    #[must_use]
+    pub fn admits_denial(&self) -> bool {
+        let is_admitted = self.denials.lock().take(Instant::now()).is_some();
+        if !is_admitted {
+            self.metrics.suppressed.inc();
+            for queue in self.queues() {
+                queue.status.suppressed.fetch_add(1, Ordering::AcqRel);
+            }
+        }
+        is_admitted
+    }
+
+    /// Begins to note the decisions of a call with one check, or with many.
+    #[must_use]
+    pub fn begin_decisions(&self, is_bulk: bool) -> Decisions {
+        Decisions::new(Arc::clone(&self.policy), self.takes_this_read(), is_bulk)
+    }
+
+    /// The lines that these decisions get, if any. Each is made from that of the `call`.
+    #[must_use]
+    pub fn lines_of(&self, decisions: Decisions, call: impl FnOnce() -> Line) -> Vec<Line> {
+        decisions.into_lines(|| self.admits_denial(), call)
+    }
+
+    fn changes_wait(&self) -> bool {
+        self.has_file || self.required
+    }
+
+    /// Reserves a slot for the lines of an upcoming change, if there is one. After an error the change must not be made.
+    pub async fn place(&self) -> Result<Option<QueueSlot>, AuditWriteFailed> {
+        if self.changes_wait() { self.first.place(self.required).await } else { Ok(None) }
+    }
+
+    /// Writes the lines of a change, and waits until the operating system has them. If lines are required, fails when
+    /// that takes too long or is impossible; they may still be written later.
+    pub async fn write(&self, place: Option<QueueSlot>, lines: &[Line]) -> Result<(), AuditWriteFailed> {
+        if !self.changes_wait() {
+            self.write_later(place, lines);
+            return Ok(());
+        }
+        let Some(lines) = self.encode(lines) else { return Ok(()) };
+        self.first.write(place, &lines, self.required).await
+    }
+
+    /// Writes the lines of checks that are required, and waits for that. After an error they must not be answered.
+    pub async fn write_checks(&self, lines: &[Line]) -> Result<(), AuditWriteFailed> {
+        let place = self.first.place(true).await?;
+        let Some(lines) = self.encode(lines) else { return Ok(()) };
+        self.first.write(place, &lines, true).await
+    }
+
+    /// Writes the lines of a call without waiting for anything.
+    pub fn write_later(&self, place: Option<QueueSlot>, lines: &[Line]) {
+        if let Some(lines) = self.encode(lines) {
+            self.first.put(place, &lines, None);
+        }
+    }
+
+    /// Writes the line of a refused call without waiting. The number of such lines is limited.
+    pub fn write_refused(&self, line: impl FnOnce() -> Line) {
+        let Some(suppressed) = self.refusals.lock().take(Instant::now()) else { return };
+        let suppressed = Some(suppressed).filter(|count| *count > 0);
+        self.write_later(None, &[Line { suppressed, ..line() }]);
+    }
+
+    /// Encodes and counts the lines of a call, and gives the second output its copy.
+    fn encode(&self, lines: &[Line]) -> Option<CallLines> {
+        let (kind, count): (Kind, u64) = (lines.first()?.kind, lines.len() as u64);
+        self.metrics.count(kind, count);
+        let bytes = lines.iter().map(Line::to_bytes).collect::<Vec<_>>().concat();
+        let lines = CallLines { kind, count, bytes: bytes.into() };
+        if let Some(second) = &self.second {
+            second.put(None, &lines, None);
+        }
+        Some(lines)
+    }
+
+    /// Opens the file's path again before the next line.
+    pub fn reopen(&self) {
+        if self.has_file {
+            self.first.reopen();
+        }
+    }
+
+    /// Waits until all earlier lines are written, for a bounded time.
+    pub async fn flush(&self) {
+        for queue in self.queues() {
+            queue.flush().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+    use std::time::Duration;
+
+    use serde_json::Value;
+
+    use super::*;
+    use crate::Caller;
+    use crate::queue::{QUEUE_CALLS, QUEUE_CALLS_READS, WRITE_TIMEOUT};
+
+    fn line(kind: Kind, request_id: &str) -> Line {
+        Line::new(kind, Caller { request_id: request_id.to_owned(), ..Caller::default() })
+    }
+
+    fn audit_log(path: PathBuf, required: bool) -> AuditLog {
+        AuditLog::open(AuditOptions { required, ..AuditOptions::of_file(path) }).expect("the folder is writable")
+    }
+
+    fn lines(path: &Path) -> Vec<Value> {
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    }
+
+    fn ids(path: &Path) -> Vec<String> {
+        lines(path).iter().filter_map(|line| line["request_id"].as_str().map(str::to_owned)).collect()
+    }
+
+    /// The sum of a field of the `gap` lines.
+    fn gaps(path: &Path, field: &str) -> u64 {
+        lines(path).iter().filter(|line| line["kind"] == "gap").filter_map(|line| line[field].as_u64()).sum()
+    }
+
+    #[tokio::test]
+    async fn a_change_is_in_the_file_when_it_is_told_so() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("audit.log");
+        let audit_log = audit_log(path.clone(), true);
+        for number in 0..20 {
+            let place = audit_log.place().await.expect("it is written");
+            audit_log.write(place, &[line(Kind::Change, &number.to_string())]).await.expect("it is written");
+            assert_eq!(ids(&path).len(), number + 1);
+        }
+        audit_log.write_later(None, &[line(Kind::Read, "read")]);
+        audit_log.flush().await;
+        assert_eq!(ids(&path).last().map(String::as_str), Some("read"));
+    }
+
+    /// `/dev/full` refuses all data, like a full disk.
+    #[tokio::test]
+    async fn what_cannot_be_written_stops_changes_only_where_lines_are_required() {
+        for required in [false, true] {
+            let audit_log = audit_log("/dev/full".into(), required);
+            let place = audit_log.place().await.expect("nothing is known yet");
+            let written = audit_log.write(place, &[line(Kind::Change, "first")]).await;
+            assert_eq!(written, if required { Err(AuditWriteFailed) } else { Ok(()) });
+            let place = audit_log.place().await;
+            assert_eq!(place.is_ok(), !required);
+            // More lines than the queue has slots: nobody waits, and the lost lines are counted.
+            let before = audit_log.metrics.file.lost.get();
+            let begin = Instant::now();
+            for _ in 0..2 * QUEUE_CALLS {
+                audit_log.write_later(None, &[line(Kind::Read, "read")]);
+            }
+            assert!(audit_log.metrics.file.lost.get() - before >= QUEUE_CALLS_READS as u64);
+            if !required {
+                let place = audit_log.place().await.expect("the other half is for changes");
+                assert!(place.is_some());
+                audit_log.write(place, &[line(Kind::Change, "second")]).await.expect("lines are not required");
+            }
+            assert!(begin.elapsed() < WRITE_TIMEOUT);
+            for _ in 0..QUEUE_CALLS {
+                audit_log.write_later(None, &[line(Kind::Change, "more")]);
+            }
+            let written = audit_log.write(None, &[line(Kind::Change, "last")]).await;
+            assert_eq!(written, if required { Err(AuditWriteFailed) } else { Ok(()) }, "there is no place for it");
+        }
+    }
+
+    #[tokio::test]
+    async fn what_waited_is_written_once_it_can_be() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+        std::fs::create_dir(&home).expect("writable");
+        let path = home.join("audit.log");
+        let audit_log = audit_log(path.clone(), true);
+        let place = audit_log.place().await.expect("nothing is wrong yet");
+        std::fs::rename(&home, &away).expect("writable");
+        audit_log.reopen();
+        let written = audit_log.write(place, &[line(Kind::Change, "waits")]).await;
+        assert_eq!(written, Err(AuditWriteFailed));
+        assert!(audit_log.place().await.is_err());
+        std::fs::rename(&away, &home).expect("writable");
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while audit_log.place().await.is_err() {
+            assert!(Instant::now() < deadline, "it is never written again");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        audit_log.flush().await;
+        assert_eq!(ids(&path), ["waits"]);
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_refusals_leaves_a_few_lines() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("audit.log");
+        let audit_log = audit_log(path.clone(), false);
+        for _ in 0..1000 {
+            audit_log.write_refused(|| line(Kind::Refused, "stranger"));
+        }
+        audit_log.flush().await;
+        let written = ids(&path).len();
+        assert!((1..1000).contains(&written), "{written}");
+    }
+
+    #[tokio::test]
+    async fn every_line_is_in_the_file_or_counted_there() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+        std::fs::create_dir(&home).expect("writable");
+        let path = home.join("audit.log");
+        let audit_log = audit_log(path.clone(), false);
+        std::fs::rename(&home, &away).expect("writable");
+        audit_log.reopen();
+        let sent = 2 * QUEUE_CALLS as u64;
+        (0..sent).for_each(|_| audit_log.write_later(None, &[line(Kind::Read, "read")]));
+        let refused = (0..100_000).filter(|_| !audit_log.admits_denial()).count() as u64;
+        std::fs::rename(&away, &home).expect("writable");
+        let (lost, deadline) = (audit_log.metrics.file.lost.get(), Instant::now() + Duration::from_secs(20));
+        assert!(lost > 0 && refused > 0 && audit_log.metrics.suppressed.get() == refused);
+        // Nothing more is sent, and nobody flushes: the writer says it by itself.
+        let is_told = || std::fs::read_to_string(&path).is_ok_and(|text| text.contains("gap") && text.ends_with('\n'));
+        while !is_told() {
+            assert!(Instant::now() < deadline, "the file is never told");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        audit_log.flush().await;
+        let found = (ids(&path).len() as u64, gaps(&path, "lost"), gaps(&path, "suppressed"));
+        assert_eq!(found, (sent - lost, lost, refused));
+    }
+}

@@ -1,0 +1,237 @@
+//! The writer thread of one output: takes the queued lines, writes them at once, and notifies the waiting callers.
+//!
+//! Lines that cannot be written are kept and retried until they can. Meanwhile the queue fills up to its bound. What an
+//! output has missed, it is told in a `gap` line.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::collector::Collector;
+use crate::file::FileSink;
+use crate::line::gap;
+use crate::metrics::OutputMetrics;
+
+/// Filters of the log of a process know the audit log by this name.
+const LOG_TARGET: &str = "quorate::audit::writer";
+/// The maximum number of entries that are taken from the queue at once.
+const MAX_ENTRIES: usize = 1024;
+/// The maximum size of one write. Collectors take messages of 4 MiB.
+const MAX_BYTES_PER_WRITE: usize = 1 << 20;
+/// The time between two attempts to write the same lines.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two `gap` lines.
+const GAP_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time between two log messages about lost lines.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An entry in the writer's queue.
+pub(crate) enum Entry {
+    /// The lines of one call, and the caller to notify, if one waits.
+    Lines(Arc<[u8]>, Option<oneshot::Sender<bool>>),
+    /// Only wakes the writer, so that it checks [`WriterStatus`].
+    Wake,
+    /// Notifies the caller when all earlier lines are written.
+    Flush(oneshot::Sender<bool>),
+}
+
+/// Where a writer writes to.
+pub(crate) enum Sink {
+    File(FileSink),
+    Collector(Box<Collector>),
+}
+
+/// Why lines were not written.
+pub(crate) enum WriteError {
+    /// Another attempt may succeed.
+    Failed(String),
+    /// This many of them will never be taken.
+    Rejected { lines: u64, why: String },
+}
+
+impl Sink {
+    /// The name in the log of the process.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::File(_) => "file",
+            Self::Collector(_) => "collector",
+        }
+    }
+
+    async fn write(&mut self, lines: &[u8], reopen: bool) -> Result<(), WriteError> {
+        match self {
+            Self::File(file) => {
+                let reopened = if reopen { file.reopen() } else { Ok(()) };
+                let written = reopened.and_then(|()| if lines.is_empty() { Ok(()) } else { file.append(lines) });
+                written.map_err(|error| WriteError::Failed(error.to_string()))
+            }
+            Self::Collector(_) if lines.is_empty() => Ok(()),
+            Self::Collector(collector) => collector.send(lines).await,
+        }
+    }
+}
+
+/// The state of the writer.
+#[derive(Debug, Default)]
+pub(crate) struct WriterStatus {
+    output: &'static str,
+    metrics: OutputMetrics,
+    /// Whether writing fails at present.
+    pub(crate) failing: AtomicBool,
+    /// Whether the writer must open the file again.
+    pub(crate) reopen: AtomicBool,
+    /// The size of the lines that wait.
+    pub(crate) waiting_bytes: AtomicUsize,
+    /// The calls with denials that got no line, and that no `gap` line has counted yet.
+    pub(crate) suppressed: AtomicU64,
+    /// The same for lost lines.
+    lost: AtomicU64,
+    reported_at: Mutex<Option<Instant>>,
+}
+
+impl WriterStatus {
+    pub(crate) fn new(output: &'static str, metrics: OutputMetrics) -> Self {
+        Self { output, metrics, ..Self::default() }
+    }
+
+    /// Sets `failing`, and logs only when it changes.
+    pub(crate) fn set_failing(&self, failing: bool, why: &str) {
+        if self.failing.swap(failing, Ordering::AcqRel) == failing {
+            return;
+        }
+        self.metrics.failing.set(i64::from(failing));
+        let output = self.output;
+        if failing {
+            tracing::error!(target: LOG_TARGET, output = output, %why, "the audit log cannot be written; lines wait in a queue, and are lost once it is full");
+        } else {
+            tracing::info!(target: LOG_TARGET, output = output, "the audit log can be written again");
+        }
+    }
+
+    /// Counts lost lines.
+    pub(crate) fn lose(&self, lines: u64, why: &str) {
+        self.lost.fetch_add(lines, Ordering::AcqRel);
+        let lines = self.metrics.lost.inc_by(lines) + lines;
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            *reported_at = Some(Instant::now());
+            tracing::error!(target: LOG_TARGET, output = self.output, lines, "lines of the audit log were lost: {why}");
+        }
+    }
+
+    /// Logs that the process ends before the writer has.
+    pub(crate) fn abandon(&self) {
+        let (output, bytes) = (self.output, self.waiting_bytes.load(Ordering::Acquire));
+        let lost_before = self.lost.load(Ordering::Acquire);
+        tracing::error!(target: LOG_TARGET, output = output, bytes, lost_before, "the audit log could not be finished; its last lines are lost");
+    }
+}
+
+/// The writer of one output.
+pub(crate) struct Writer {
+    pub(crate) sink: Sink,
+    pub(crate) queue: mpsc::Receiver<Entry>,
+    pub(crate) status: Arc<WriterStatus>,
+    /// The name of the process in `gap` lines.
+    pub(crate) instance: String,
+}
+
+impl Writer {
+    /// Writes until all senders are gone. Blocks its thread while a file does.
+    pub(crate) async fn run(mut self) {
+        let mut entries = Vec::with_capacity(MAX_ENTRIES);
+        let mut gap_at = Instant::now() + GAP_INTERVAL;
+        loop {
+            let taken = tokio::time::timeout_at(gap_at.into(), self.queue.recv_many(&mut entries, MAX_ENTRIES)).await;
+            if taken == Ok(0) {
+                return;
+            }
+            let (mut lines, mut waiting, mut flushing) = (Vec::new(), Vec::new(), Vec::new());
+            for entry in entries.drain(..) {
+                match entry {
+                    Entry::Lines(more, waiter) => {
+                        lines.extend_from_slice(&more);
+                        waiting.extend(waiter);
+                    }
+                    Entry::Wake => {}
+                    Entry::Flush(waiter) => flushing.push(waiter),
+                }
+            }
+            let mut is_written = self.write(&lines, &mut waiting).await;
+            notify(&mut waiting, is_written);
+            if !flushing.is_empty() || Instant::now() >= gap_at {
+                is_written &= self.write_gap().await;
+                gap_at = Instant::now() + GAP_INTERVAL;
+            }
+            notify(&mut flushing, is_written);
+        }
+    }
+
+    /// Writes lines in parts, and returns whether all were taken. Callers do not wait for a second attempt.
+    async fn write(&mut self, mut lines: &[u8], waiting: &mut Vec<oneshot::Sender<bool>>) -> bool {
+        let mut is_written = true;
+        // A collector that has rejected lines is failing until it takes some, which the next `gap` line tries.
+        let mut is_due = !lines.is_empty() || self.status.reopen.load(Ordering::Acquire);
+        while is_due && !(self.queue.is_closed() && self.status.failing.load(Ordering::Acquire)) {
+            let (part, rest) = lines.split_at(whole_lines(lines));
+            match self.attempt(part).await {
+                Ok(()) => {}
+                Err(WriteError::Rejected { lines, why }) => {
+                    self.status.lose(lines, &format!("the collector rejected them: {why}"));
+                    is_written = false;
+                }
+                Err(WriteError::Failed(_)) => {
+                    notify(waiting, false);
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
+            }
+            self.status.waiting_bytes.fetch_sub(part.len(), Ordering::AcqRel);
+            (lines, is_due) = (rest, !rest.is_empty());
+        }
+        is_written
+    }
+
+    async fn attempt(&mut self, lines: &[u8]) -> Result<(), WriteError> {
+        let written = self.sink.write(lines, self.status.reopen.swap(false, Ordering::AcqRel)).await;
+        match &written {
+            Ok(()) => self.status.set_failing(false, ""),
+            Err(WriteError::Failed(why) | WriteError::Rejected { why, .. }) => {
+                self.status.set_failing(true, why);
+                // The folder may be restored without the file.
+                self.status.reopen.store(matches!(self.sink, Sink::File(_)), Ordering::Release);
+            }
+        }
+        written
+    }
+
+    /// Writes how much is missing, if anything is. Returns whether the output knows of all that it has missed.
+    async fn write_gap(&mut self) -> bool {
+        let (lost, suppressed) =
+            (self.status.lost.load(Ordering::Acquire), self.status.suppressed.load(Ordering::Acquire));
+        // Without a line, this only ends the `failing` that a caller has set who did not wait for the last write.
+        let line = if lost == 0 && suppressed == 0 { Vec::new() } else { gap(&self.instance, lost, suppressed) };
+        let is_written = self.attempt(&line).await.is_ok();
+        if is_written {
+            self.status.lost.fetch_sub(lost, Ordering::AcqRel);
+            self.status.suppressed.fetch_sub(suppressed, Ordering::AcqRel);
+        }
+        is_written
+    }
+}
+
+fn notify(waiting: &mut Vec<oneshot::Sender<bool>>, is_written: bool) {
+    for waiter in waiting.drain(..) {
+        // An error means that the caller no longer waits.
+        let _ = waiter.send(is_written);
+    }
+}
+
+/// The length of the first lines that fit into one write.
+fn whole_lines(lines: &[u8]) -> usize {
+    let last = lines.get(..MAX_BYTES_PER_WRITE).and_then(|most| most.iter().rposition(|byte| *byte == b'\n'));
+    last.map_or(lines.len(), |last| last + 1)
+}

@@ -1,0 +1,348 @@
+//! The changelog for watchers: from any retained revision on, then as it grows.
+//!
+//! Watchers at the end of the changelog want the same few records at the same moment. The first one reads and decodes
+//! them; the others get them from memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
+use quorate_raft::{AppliedMark, Replica};
+use quorate_storage::store::{ChangeRecord, ExpiredChanges, StateStore, StoreError};
+use tokio::sync::watch;
+
+/// Limit of records kept in memory, for all stores together.
+const KEPT_RECORDS: usize = 1024;
+/// Limit of updates kept in memory, so that a few huge transactions do not fill it. A read also ends at this number,
+/// but never within a transaction.
+const KEPT_UPDATES: usize = 50_000;
+/// Limit of stores whose latest changes are kept in memory. Stores without changes count, too.
+const KEPT_STORES: usize = 256;
+
+/// One transaction and the revision that it made.
+pub type Change = (Revision, Arc<ChangeRecord>);
+
+/// A part of the changelog without gaps.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The transactions, in order.
+    pub records: Vec<Change>,
+    /// All transactions up to here are reported, by this part or earlier ones.
+    pub through: Revision,
+}
+
+/// The source of changes for watchers.
+pub trait ChangeSource: Send + Sync {
+    /// Waits until a revision after `revision` is applied. An error means that the node is stopping or was removed.
+    fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Like [`ChangeSource::changes`], but from memory alone; `None` if a disk must be read. Takes microseconds, so
+    /// that thousands of watchers at the end need no thread of their own for changes that do not concern them.
+    fn remembered(&self, store: StoreId, after: Revision, most: usize) -> Result<Option<Changes>, Error>;
+
+    /// Returns the transactions of `store` after `after`: at most `most`, and fewer if they are large. Reads a disk:
+    /// not for network threads.
+    ///
+    /// `RevisionExpired` where the changelog does not go back that far.
+    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error>;
+
+    /// A time after which no change of `store` was made that has expired from history. Reads a disk.
+    fn expired_until(&self, store: StoreId) -> Result<TimestampMs, Error>;
+
+    /// The revision of the state that `store` had at `time`, as far as this node has applied it. Reads a disk.
+    fn revision_at(&self, store: StoreId, time: TimestampMs) -> Result<Revision, Error>;
+}
+
+/// The changelog of one node's replica.
+pub struct ReplicaChanges {
+    store: Arc<dyn StateStore>,
+    applied: watch::Receiver<AppliedMark>,
+    removed: watch::Receiver<bool>,
+    /// How long a state stays readable after it was the newest.
+    retain: Duration,
+    recent: Mutex<ChangelogCache>,
+}
+
+impl ReplicaChanges {
+    /// The changelog of `replica`.
+    #[must_use]
+    pub fn new(replica: &Replica) -> Self {
+        let changes = Self::of(Arc::clone(replica.store()), replica.applied(), replica.removed());
+        Self { retain: replica.history().retain, ..changes }
+    }
+
+    /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.
+    #[must_use]
+    pub fn of(
+        store: Arc<dyn StateStore>,
+        applied: watch::Receiver<AppliedMark>,
+        removed: watch::Receiver<bool>,
+    ) -> Self {
+        Self { store, applied, removed, retain: Duration::ZERO, recent: Mutex::default() }
+    }
+
+    fn read(&self, id: StoreId, after: Revision, through: Revision, most: usize) -> Result<Changes, Error> {
+        let (mut records, mut updates) = (Vec::new(), 0);
+        let mut cut = false;
+        self.store.changes(id, after, through, &mut |at, record| {
+            cut = records.len() == most || updates >= KEPT_UPDATES;
+            if cut {
+                return ControlFlow::Break(());
+            }
+            updates += record.updates.len();
+            records.push((at, Arc::new(record)));
+            ControlFlow::Continue(())
+        })?;
+        let through = match records.last() {
+            Some((last, _)) if cut => *last,
+            Some(_) | None => through,
+        };
+        Ok(Changes { records, through })
+    }
+}
+
+impl ChangeSource for ReplicaChanges {
+    fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
+        let (mut applied, mut removed) = (self.applied.clone(), self.removed.clone());
+        async move {
+            let stopping = |_| Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one");
+            tokio::select! {
+                // First, so that a removed node reports no more changes.
+                biased;
+                Ok(_) = removed.wait_for(|removed| *removed) => {
+                    Err(Error::new(ErrorCode::Unavailable, "this node was removed from the cluster; continue at another \
+                                                            one"))
+                }
+                applied = applied.wait_for(|mark| mark.revision > revision) => applied.map(drop).map_err(stopping),
+            }
+        }
+        .boxed()
+    }
+
+    fn remembered(&self, store: StoreId, after: Revision, most: usize) -> Result<Option<Changes>, Error> {
+        let applied = self.applied.borrow().revision;
+        if after >= applied {
+            return Ok(Some(Changes { records: Vec::new(), through: after }));
+        }
+        // A node must not answer from memory where another one refuses.
+        let oldest = self.store.oldest();
+        if after < oldest {
+            return Err(StoreError::Expired { asked: after, oldest }.into());
+        }
+        Ok(self.recent.lock().get(store, after, applied, most))
+    }
+
+    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error> {
+        if let Some(known) = self.remembered(store, after, most)? {
+            return Ok(known);
+        }
+        let applied = self.applied.borrow().revision;
+        // Two threads may read the same records; `extend` ignores the second copy.
+        let read = self.read(store, after, applied, most)?;
+        self.recent.lock().extend(store, after, &read);
+        Ok(read)
+    }
+
+    fn revision_at(&self, store: StoreId, time: TimestampMs) -> Result<Revision, Error> {
+        super::revision_at(&*self.store, store, time)
+    }
+
+    fn expired_until(&self, store: StoreId) -> Result<TimestampMs, Error> {
+        Ok(match self.store.expired_changes(store)? {
+            ExpiredChanges::Until(last) => last,
+            // Whatever the newest entry lets expire was followed by another state that long before it.
+            ExpiredChanges::Unknown => {
+                let TimestampMs(now) = self.applied.borrow().cluster_time;
+                TimestampMs(now.saturating_sub(u64::try_from(self.retain.as_millis()).unwrap_or(u64::MAX)))
+            }
+        })
+    }
+}
+
+/// The ends of the changelogs of the stores that are watched.
+#[derive(Default)]
+struct ChangelogCache {
+    by_store: BTreeMap<StoreId, ChangelogTail>,
+}
+
+impl ChangelogCache {
+    /// The records of `store` in `(after, through]`, if all of them are in memory.
+    fn get(&self, store: StoreId, after: Revision, through: Revision, most: usize) -> Option<Changes> {
+        self.by_store.get(&store)?.get(after, through, most)
+    }
+
+    /// Adds `read`, which covers `(after, read.through]` in `store`, as far as it is newer than the records in memory.
+    fn extend(&mut self, store: StoreId, after: Revision, read: &Changes) {
+        self.by_store.entry(store).or_insert_with(|| ChangelogTail::at(after)).extend(after, read);
+        self.make_room();
+    }
+
+    /// Removes the oldest records first, whatever their store, and the stores that were not watched for longest.
+    fn make_room(&mut self) {
+        while self.by_store.len() > KEPT_STORES {
+            let idle = self.by_store.iter().min_by_key(|(_, end)| end.through).map(|(store, _)| *store);
+            let Some(idle) = idle else { break };
+            self.by_store.remove(&idle);
+        }
+        let count = |(records, updates), end: &ChangelogTail| (records + end.records.len(), updates + end.updates);
+        let (mut records, mut updates) = self.by_store.values().fold((0, 0), count);
+        while records > KEPT_RECORDS || updates > KEPT_UPDATES {
+            let with_records = self.by_store.values_mut().filter(|end| !end.records.is_empty());
+            let oldest = with_records.min_by_key(|end| end.records.front().map(|(at, _)| *at));
+            let Some(forgotten) = oldest.and_then(ChangelogTail::forget_first) else { break };
+            (records, updates) = (records - 1, updates - forgotten);
+        }
+    }
+}
+
+/// The end of the changelog of one store: every record in `(from, through]`.
+struct ChangelogTail {
+    from: Revision,
+    through: Revision,
+    records: VecDeque<Change>,
+    updates: usize,
+}
+
+impl ChangelogTail {
+    fn at(revision: Revision) -> Self {
+        Self { from: revision, through: revision, records: VecDeque::new(), updates: 0 }
+    }
+
+    fn get(&self, after: Revision, through: Revision, most: usize) -> Option<Changes> {
+        if after < self.from || through > self.through {
+            return None;
+        }
+        let begin = self.records.partition_point(|(at, _)| *at <= after);
+        let end = self.records.partition_point(|(at, _)| *at <= through);
+        let records: Vec<Change> = self.records.range(begin..end).take(most).cloned().collect();
+        let through = match records.last() {
+            Some((last, _)) if records.len() < end - begin => *last,
+            Some(_) | None => through,
+        };
+        Some(Changes { records, through })
+    }
+
+    /// Adds the newer records of `read`. Removes the older ones if there is a gap between: nobody read them in time.
+    fn extend(&mut self, after: Revision, read: &Changes) {
+        if read.through <= self.through {
+            return;
+        }
+        if after > self.through {
+            *self = Self::at(after);
+        }
+        for (at, record) in read.records.iter().filter(|(at, _)| *at > self.through) {
+            self.updates += record.updates.len();
+            self.records.push_back((*at, Arc::clone(record)));
+        }
+        self.through = read.through;
+    }
+
+    /// Removes the first record and returns its number of updates.
+    fn forget_first(&mut self) -> Option<usize> {
+        let (at, record) = self.records.pop_front()?;
+        self.updates -= record.updates.len();
+        self.from = at;
+        Some(record.updates.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{
+        ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
+    };
+    use quorate_storage::store::{MemoryStore, StateBatch as _};
+
+    use super::*;
+
+    const STORE: StoreId = StoreId::new(3);
+
+    fn change(at: u64) -> Change {
+        let record = ChangeRecord { schema_changed: true, ..ChangeRecord::default() };
+        (Revision::new(at), Arc::new(record))
+    }
+
+    fn part(records: impl IntoIterator<Item = u64>, through: u64) -> Changes {
+        Changes { records: records.into_iter().map(change).collect(), through: Revision::new(through) }
+    }
+
+    /// A watcher that resumes after a long import has thousands of large transactions to read.
+    #[test]
+    fn of_large_transactions_a_few_are_read_at_once() {
+        let key = TupleKey {
+            resource: ObjectRef::new("document", "plan").unwrap(),
+            relation: RelationName::new("viewer").unwrap(),
+            subject: SubjectRef::new("user", "tom", "").unwrap(),
+        };
+        let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key) };
+        let store = MemoryStore::new();
+        for at in 1..=3 {
+            let (updates, metadata_json) = (vec![update.clone(); KEPT_UPDATES - 1], String::new());
+            let record = ChangeRecord { updates, metadata_json, ..ChangeRecord::default() };
+            let mut batch = store.batch();
+            batch.put_change(STORE, Revision::new(at), &record).unwrap();
+            batch.commit(Revision::new(at)).unwrap();
+        }
+        let mark = AppliedMark { revision: Revision::new(3), chain: [0; 32], cluster_time: TimestampMs(0) };
+        let (applied, removed) = (watch::Sender::new(mark), watch::Sender::new(false));
+        let changes = ReplicaChanges::of(Arc::new(store), applied.subscribe(), removed.subscribe());
+        let read = |after| {
+            let read = changes.changes(STORE, Revision::new(after), 128).unwrap();
+            (read.records.len(), read.through.index())
+        };
+        assert_eq!((read(0), read(2)), ((2, 2), (1, 3)));
+    }
+
+    #[test]
+    fn what_is_kept_is_without_gaps() {
+        let at = Revision::new;
+        let mut recent = ChangelogCache::default();
+        recent.extend(STORE, at(10), &part([11], 12));
+        recent.extend(STORE, at(10), &part([11, 13], 14));
+        recent.extend(STORE, at(11), &part([13], 14));
+        recent.extend(STORE, at(12), &part([13, 15], 16));
+        assert_eq!(recent.get(STORE, at(10), at(16), 9), Some(part([11, 13, 15], 16)));
+        assert_eq!(recent.get(STORE, at(11), at(14), 9), Some(part([13], 14)));
+        assert_eq!(recent.get(STORE, at(10), at(16), 2), Some(part([11, 13], 13)), "cut after what was told");
+        assert_eq!(recent.get(STORE, at(9), at(16), 9), None, "older than what is kept");
+        assert_eq!(recent.get(STORE, at(10), at(17), 9), None, "newer than what is kept");
+        assert_eq!(recent.get(StoreId::new(7), at(10), at(16), 9), None, "another store");
+        recent.extend(STORE, at(18), &part([19], 20));
+        assert_eq!(recent.get(STORE, at(18), at(20), 9), Some(part([19], 20)));
+        assert_eq!(recent.get(STORE, at(10), at(20), 9), None, "17 and 18 were never told");
+    }
+
+    #[test]
+    fn each_store_has_an_end_of_its_own() {
+        let (at, other) = (Revision::new, StoreId::new(7));
+        let mut recent = ChangelogCache::default();
+        recent.extend(STORE, at(10), &part([11, 13], 14));
+        recent.extend(other, at(10), &part([12], 14));
+        assert_eq!(recent.get(STORE, at(10), at(14), 9), Some(part([11, 13], 14)));
+        assert_eq!(recent.get(other, at(10), at(14), 9), Some(part([12], 14)));
+    }
+
+    #[test]
+    fn memory_is_bounded_over_all_stores() {
+        let at = Revision::new;
+        let mut recent = ChangelogCache::default();
+        let many = KEPT_RECORDS as u64 + 5;
+        recent.extend(STORE, Revision::ZERO, &part(1..=many, 5000));
+        let from =
+            |recent: &ChangelogCache, store| recent.by_store.get(&store).map(|end| (end.records.len(), end.from));
+        assert_eq!(from(&recent, STORE), Some((KEPT_RECORDS, at(5))));
+        assert!(recent.get(STORE, at(5), at(5000), 9).is_some());
+        recent.extend(StoreId::new(7), at(5000), &part([5001, 5002], 5003));
+        assert_eq!(from(&recent, STORE), Some((KEPT_RECORDS - 2, at(7))), "the oldest go first");
+        for store in 0..KEPT_STORES {
+            let store = StoreId::new(100 + u32::try_from(store).unwrap());
+            recent.extend(store, at(6000), &part([], 6001));
+        }
+        assert_eq!((recent.by_store.len(), from(&recent, STORE)), (KEPT_STORES, None), "it was idle for longest");
+    }
+}

@@ -1,0 +1,21 @@
+//! Turns the demands of a request into a view at one index that satisfies them.
+//!
+//! Must not know evaluation. What cannot be satisfied before the deadline is an error, never an older view.
+
+mod backup_views;
+mod changelog;
+mod floors;
+#[cfg(test)]
+mod fuzz;
+mod timeline;
+mod view_source;
+mod views;
+
+pub use backup_views::BackupViews;
+pub use changelog::{Change, ChangeSource, Changes, ReplicaChanges};
+pub use floors::{AnswerTypes, BelowFloor, RaisedFloor, ViewRequirements};
+pub use quorate_convert::{ZedToken, Zookie, ZookieError, is_of_spicedb};
+pub use timeline::revision_at;
+pub use view_source::Requirement;
+pub use view_source::{ViewSource, ZookieOrigin};
+pub use views::{ReplicaViews, StalenessOptions};

@@ -1,0 +1,56 @@
+//! The state that a store had at a time, found by bisecting its changelog: the times in it never decrease.
+
+use std::ops::ControlFlow;
+
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
+use quorate_raft::{last_noted, timed_since};
+use quorate_storage::store::{ExpiredChanges, StateStore, StoreError};
+
+/// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later one.
+pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Result<Revision, Error> {
+    let too_early = |why: &str, earliest: TimestampMs, advice: &str| {
+        let (asked, earliest) = (time.to_rfc3339(), earliest.to_rfc3339());
+        let message = format!("the state at {asked} is not known: {why} {earliest}; {advice}");
+        Error::new(ErrorCode::RevisionExpired, message).with("earliest_time", earliest)
+    };
+    let Some((since, began)) = timed_since(store)? else {
+        return Err(Error::new(ErrorCode::WrongState, "the cluster keeps no times yet; see `quorate cluster upgrade`"));
+    };
+    if time < began {
+        return Err(too_early("the cluster has kept the times of writes only since", began, "name a later time"));
+    }
+    let (oldest, mut high) = (store.oldest(), store.applied());
+    let expired = match store.expired_changes(id)? {
+        ExpiredChanges::Until(last) if oldest > since => Some(last),
+        ExpiredChanges::Until(_) | ExpiredChanges::Unknown => None,
+    };
+    let suspended = last_noted(store, |at, made| made <= time || at <= oldest)?;
+    if let Some(last) = expired.max(suspended.map(|(_, made)| made)).filter(|last| time < *last) {
+        return Err(too_early("the retained history begins at", last, "ask the first backup after that time"));
+    }
+    // The changes up to `low` are not later than `time`, and those above `high` are.
+    let mut low = oldest.max(since).max(suspended.map(|(at, _)| at).unwrap_or_default());
+    while low < high {
+        let middle = Revision::new(low.index() + (high.index() - low.index()) / 2);
+        match first_change(store, id, middle, high)? {
+            Some((at, made)) if made <= time => low = at,
+            Some(_) | None => high = middle,
+        }
+    }
+    Ok(low)
+}
+
+/// The first change in `(after, through]` that has a time.
+fn first_change(
+    store: &dyn StateStore,
+    id: StoreId,
+    after: Revision,
+    through: Revision,
+) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
+    let mut found = None;
+    store.changes(id, after, through, &mut |at, change| {
+        found = change.time.map(|time| (at, time));
+        if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(found)
+}

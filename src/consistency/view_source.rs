@@ -1,0 +1,102 @@
+//! The interface for the services: a requirement goes in, a view comes out.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use quorate_core::model::{Error, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
+use quorate_raft::{FeatureLevel, Shadow};
+use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
+
+use crate::Zookie;
+
+/// The relation of a zookie to a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ZookieOrigin {
+    /// Its index names the same state here.
+    Shared,
+    /// It is from a cluster that this one was restored from, and its state is not in the backup.
+    Lost {
+        /// The last index in the backup.
+        through: Revision,
+    },
+    /// It is from an unrelated cluster, and means nothing here.
+    Foreign,
+}
+
+/// Provides views that satisfy a requirement.
+pub trait ViewSource: Send + Sync {
+    /// Returns a view of `store` that satisfies `requirement`. Waits for it until `deadline` if needed, then fails with
+    /// `Unavailable`, `DeadlineExceeded`, `ZookieFromFuture` or `RevisionExpired`.
+    fn view(
+        &self,
+        store: StoreId,
+        requirement: Requirement,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Arc<dyn ReadView>, Error>>;
+
+    /// The floors of `store` that this node has applied: at least all that were set up to the revision of any view that
+    /// it has returned.
+    fn floors(&self, store: StoreId) -> Arc<Floors>;
+
+    /// The suspensions that this node has applied: at least all changes up to the revision of any view that it has
+    /// returned.
+    fn suspensions(&self) -> Arc<SuspensionHistory>;
+
+    /// The shadow schema that checks of `store` are also tried with. Costs next to nothing if there is none.
+    fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>>;
+
+    /// The stores in the state that this node has applied, which is at least as new as any view that it has returned.
+    fn directory(&self) -> &dyn StoreCatalog;
+
+    /// The records that commands keep beside relationships, in the state that this node has applied.
+    fn ledger(&self) -> &dyn KeyValues;
+
+    /// The greatest age of the state that any default read is answered from.
+    fn ceiling(&self) -> Duration;
+
+    /// The maximum possible age of the state that this node has applied; `None` while it is unknown.
+    fn age(&self) -> Option<Duration>;
+
+    /// The cluster's lineage, as zookies carry it.
+    fn lineage(&self) -> u64;
+
+    /// The feature level of the state that this node has applied. The cluster never loses it.
+    fn level(&self) -> FeatureLevel;
+
+    /// Determines the relation of a zookie to this cluster.
+    fn kinship(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
+        Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
+    }
+
+    /// The time for judging expiration: this node's clock, but at least the largest leader time in the applied state,
+    /// so that no slow clock lets a relationship outlive its time.
+    fn now(&self) -> TimestampMs;
+
+    /// The largest leader time in the applied state. Later entries are judged by no earlier time.
+    fn log_time(&self) -> TimestampMs;
+}
+
+// What a read demands: the table of the consistency contract as a type.
+
+/// The required freshness of a view. The revisions come from verified zookies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Requirement {
+    /// Linearizable: every write acknowledged before the request began is seen.
+    FullyConsistent,
+    /// At this revision or later.
+    AtLeastAsFresh(Revision),
+    /// At exactly this revision.
+    AtExactSnapshot(Revision),
+    /// No older than this when the view is taken, by this node's own clock.
+    MaxStaleness {
+        /// The maximum age.
+        bound: Duration,
+        /// Whether an older state is an error, instead of a reason to ask the leader.
+        local_only: bool,
+    },
+    /// At most this many log entries behind what was committed when the request began.
+    MaxLag(u64),
+    /// The state that this node has applied, if it is not older than the node's ceiling.
+    MinimizeLatency,
+}

@@ -1,0 +1,379 @@
+//! Views of a replica, with one match arm per requirement. This match is the whole consistency contract of reads.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
+use quorate_raft::{
+    AppliedMark, ClusterSettings, FeatureLevel, FloorTable, PreviousCluster, ReadIndex, Replica, RunningShadows,
+    Shadow, previous_clusters,
+};
+use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
+use quorate_runtime::log_info;
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
+use quorate_storage::graph::Graphs;
+use quorate_storage::store::{KeyValues, ReadView, StateStore, StoreCatalog};
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+use tracing::Instrument as _;
+
+use crate::Zookie;
+use crate::view_source::{Requirement, ViewSource, ZookieOrigin};
+
+/// How long a read waits for a revision before it asks the leader whether that revision exists at all.
+const LOCAL_WAIT: Duration = Duration::from_millis(100);
+
+/// Time limit for one attempt to catch up; after it, the attempt is logged and repeated.
+const CATCH_UP_TRY: Duration = Duration::from_secs(10);
+/// Pause before the next attempt: some fail at once.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
+/// Provides the views of one node's replica.
+pub struct ReplicaViews {
+    store: Arc<dyn StateStore>,
+    graphs: Arc<Graphs>,
+    applied: watch::Receiver<AppliedMark>,
+    floors: watch::Receiver<Arc<FloorTable>>,
+    shadows: Arc<RunningShadows>,
+    suspensions: watch::Receiver<Arc<SuspensionHistory>>,
+    read_index: ReadIndex,
+    settings: watch::Receiver<Arc<ClusterSettings>>,
+    clock: Arc<dyn WallClock>,
+    removed: watch::Receiver<bool>,
+    lineage: u64,
+    freshness: ReplicaAge,
+    ceiling: Duration,
+    freshness_poll: Duration,
+}
+
+/// How a node keeps its own state fresh.
+#[derive(Debug, Clone, Copy)]
+pub struct StalenessOptions {
+    /// The greatest age of the state that any default read is answered from.
+    pub ceiling: Duration,
+    /// How often the node confirms the age of its state, if no read does so before.
+    pub poll: Duration,
+}
+
+impl ReplicaViews {
+    /// Views of `replica`.
+    #[must_use]
+    pub fn new(replica: &Replica, options: StalenessOptions) -> Self {
+        Self {
+            store: Arc::clone(replica.store()),
+            graphs: Arc::clone(replica.graphs()),
+            applied: replica.applied(),
+            floors: replica.floors(),
+            shadows: replica.shadows(),
+            suspensions: replica.suspensions(),
+            read_index: replica.read_index().clone(),
+            settings: replica.watch_settings(),
+            clock: Arc::clone(replica.clock()),
+            removed: replica.removed(),
+            lineage: replica.lineage(),
+            freshness: ReplicaAge::default(),
+            ceiling: options.ceiling,
+            freshness_poll: options.poll,
+        }
+    }
+
+    /// Waits until this node has applied everything that was committed when it started, as a quorum confirms. A node
+    /// that was away does not know what it missed, and its latest state may be days old. Until it has caught up, it
+    /// returns no view whose freshness it must judge itself. Also returns when the replica ends, which applies nothing
+    /// any more.
+    pub async fn catch_up(&self) {
+        let mut applied = self.applied.clone();
+        let caught_up = async {
+            loop {
+                match self.confirm(monotonic() + CATCH_UP_TRY).await {
+                    Ok(revision) => {
+                        log_info!(%revision, "caught up with the cluster");
+                        return;
+                    }
+                    Err(error) => log_info!(%error, "not caught up with the cluster yet"),
+                }
+                tokio::time::sleep(CATCH_UP_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = caught_up => {}
+            // Returns only when the sender is gone, and that ends with the replica.
+            _ = applied.wait_for(|_| false) => {}
+        }
+    }
+
+    /// Whether default reads are answered from this node's own state.
+    #[must_use]
+    pub fn is_fresh(&self) -> bool {
+        !*self.removed.borrow() && self.freshness.is_within(self.ceiling)
+    }
+
+    /// Confirms the age of the state periodically, so that reads within a bound need not wait. Ends with the replica.
+    pub async fn keep_fresh(&self) {
+        let mut ticks = tokio::time::interval(self.freshness_poll);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while self.applied.has_changed().is_ok() {
+            ticks.tick().await;
+            // Errors are ignored: reads that need a confirmation ask for it themselves.
+            let _ = self.confirm(monotonic() + CATCH_UP_TRY).await;
+        }
+    }
+
+    /// Fails if this node was removed: it receives no more changes, so its state is no answer to any request.
+    fn is_member(&self) -> Result<(), Error> {
+        match *self.removed.borrow() {
+            false => Ok(()),
+            true => Err(Error::new(ErrorCode::Unavailable, "this node was removed from the cluster; ask another one")),
+        }
+    }
+
+    /// Makes sure that this node has applied everything that was acknowledged before the call.
+    async fn confirm(&self, deadline: Instant) -> Result<Revision, Error> {
+        let asked = BootInstant::now();
+        let confirmed = self.read_index.get(deadline).await?;
+        let revision = self.applied_at_least(confirmed, deadline).await?;
+        self.freshness.confirm(asked);
+        Ok(revision)
+    }
+
+    /// The latest applied revision, of a state no older than `bound`.
+    async fn within(&self, bound: Duration, local_only: bool, deadline: Instant) -> Result<Revision, Error> {
+        if self.freshness.is_within(bound) {
+            return Ok(self.applied.borrow().revision);
+        }
+        if !local_only {
+            return self.confirm(deadline).await;
+        }
+        let age = self.freshness.age().map_or("of unknown age".to_owned(), |age| format!("up to {age:?} old"));
+        let message =
+            format!("the state of this node is {age}, but the request only allows {bound:?}; ask another node");
+        Err(Error::new(ErrorCode::Unavailable, message))
+    }
+
+    /// The revision to read at: never below what the requirement demands.
+    async fn revision(&self, requirement: Requirement, deadline: Instant) -> Result<Revision, Error> {
+        match requirement {
+            Requirement::FullyConsistent if Mutant::LocalToken.is_on() => Ok(self.applied.borrow().revision),
+            Requirement::FullyConsistent => self.confirm(deadline).await,
+            Requirement::AtLeastAsFresh(revision) => self.reached(revision, deadline).await,
+            Requirement::AtExactSnapshot(revision) => {
+                self.reached(revision, deadline).await?;
+                Ok(revision)
+            }
+            Requirement::MaxStaleness { bound, local_only } => self.within(bound, local_only, deadline).await,
+            Requirement::MaxLag(entries) => {
+                let confirmed = self.read_index.get(deadline).await?;
+                let oldest = Revision::new(confirmed.index().saturating_sub(entries));
+                self.applied_at_least(oldest, deadline).await
+            }
+            Requirement::MinimizeLatency => self.within(self.ceiling, false, deadline).await,
+        }
+    }
+
+    /// Waits for a revision that a client claims to have seen. Distinguishes a revision that the cluster never reached
+    /// from one that this node has yet to apply.
+    async fn reached(&self, revision: Revision, deadline: Instant) -> Result<Revision, Error> {
+        if Mutant::SkipWait.is_on() {
+            return Ok(self.applied.borrow().revision);
+        }
+        let patience = deadline.min(monotonic() + LOCAL_WAIT);
+        if let Ok(applied) = self.applied_at_least(revision, patience).await {
+            return Ok(applied);
+        }
+        let confirmed = self.read_index.get(deadline).await?;
+        if revision > confirmed {
+            let message = format!(
+                "the zookie names revision {revision}, but the cluster has only reached {confirmed}: the zookie is from \
+                 another cluster, or this cluster lost data"
+            );
+            return Err(Error::new(ErrorCode::ZookieFromFuture, message));
+        }
+        self.applied_at_least(revision, deadline).await
+    }
+
+    async fn applied_at_least(&self, revision: Revision, deadline: Instant) -> Result<Revision, Error> {
+        let span = part_of_trace!("wait until applied", quorate.index = revision.index());
+        // Usually the revision is applied already, and no timer is needed.
+        let here = span.in_scope(|| self.applied.borrow().revision);
+        if here >= revision {
+            return Ok(here);
+        }
+        let mut applied = self.applied.clone();
+        let reached = applied.wait_for(|mark| mark.revision >= revision).instrument(span);
+        match tokio::time::timeout_at(deadline.into(), reached).await {
+            Ok(Ok(mark)) => Ok(mark.revision),
+            Ok(Err(_)) => Err(Error::new(ErrorCode::Unavailable, "this node is stopping")),
+            Err(_) => {
+                let at = self.applied.borrow().revision;
+                let message =
+                    format!("this node has applied revision {at} and did not reach {revision} before the deadline");
+                Err(Error::new(ErrorCode::Unavailable, message))
+            }
+        }
+    }
+}
+
+impl ViewSource for ReplicaViews {
+    fn view(
+        &self,
+        store: StoreId,
+        requirement: Requirement,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Arc<dyn ReadView>, Error>> {
+        async move {
+            self.is_member()?;
+            let begin = Instant::now();
+            let found = self.revision(requirement, deadline).await;
+            METRICS.freshness_wait.observe(seconds(begin.elapsed()));
+            let revision = match (requirement, found?) {
+                (Requirement::AtExactSnapshot(_), revision) => revision,
+                // Any later state will do, and is needed if the revision expired while the process was paused.
+                (
+                    Requirement::FullyConsistent
+                    | Requirement::AtLeastAsFresh(_)
+                    | Requirement::MaxStaleness { .. }
+                    | Requirement::MaxLag(_)
+                    | Requirement::MinimizeLatency,
+                    revision,
+                ) => revision.max(self.store.oldest()),
+            };
+            // Checked again: the node may have been removed while this read waited.
+            self.is_member()?;
+            Ok(self.graphs.in_front_of(store, self.store.view(store, revision)?))
+        }
+        .boxed()
+    }
+
+    fn floors(&self, store: StoreId) -> Arc<Floors> {
+        Arc::clone(self.floors.borrow().of(store))
+    }
+
+    fn suspensions(&self) -> Arc<SuspensionHistory> {
+        Arc::clone(&self.suspensions.borrow())
+    }
+
+    fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>> {
+        self.shadows.of(store)
+    }
+
+    fn directory(&self) -> &dyn StoreCatalog {
+        &*self.store
+    }
+
+    fn ledger(&self) -> &dyn KeyValues {
+        &*self.store
+    }
+
+    fn ceiling(&self) -> Duration {
+        self.ceiling
+    }
+
+    fn age(&self) -> Option<Duration> {
+        self.freshness.age()
+    }
+
+    fn lineage(&self) -> u64 {
+        self.lineage
+    }
+
+    fn level(&self) -> FeatureLevel {
+        self.settings.borrow().level
+    }
+
+    fn kinship(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
+        if zookie.lineage == self.lineage {
+            return Ok(ZookieOrigin::Shared);
+        }
+        // The earlier lineages are part of the state: a node without state does not know them.
+        if self.store.applied() == Revision::ZERO {
+            const MESSAGE: &str = "this node has no data of its cluster yet; ask another one";
+            return Err(Error::new(ErrorCode::Unavailable, MESSAGE));
+        }
+        let kin = previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == zookie.lineage);
+        Ok(match kin {
+            None => ZookieOrigin::Foreign,
+            Some(PreviousCluster { through, .. }) if zookie.revision <= through => ZookieOrigin::Shared,
+            Some(PreviousCluster { through, .. }) => ZookieOrigin::Lost { through },
+        })
+    }
+
+    fn now(&self) -> TimestampMs {
+        self.clock.now().max(self.log_time())
+    }
+
+    fn log_time(&self) -> TimestampMs {
+        self.applied.borrow().cluster_time
+    }
+}
+
+// The maximum possible age of a node's own state, by its own monotonic clock and nothing else.
+//
+// A node notes the time, asks for a read index, and waits until it has applied that index. From then on its state is
+// known to hold everything that was acknowledged before the noted time. No wall clock is compared with another one,
+// and no lease is trusted: the leader confirmed itself with a quorum after the time was noted.
+
+/// The known limit for the age of this node's state.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaAge {
+    /// Everything acknowledged before this moment has been applied here. Never goes back.
+    as_of: Mutex<Option<BootInstant>>,
+}
+
+impl ReplicaAge {
+    /// Records that everything acknowledged before `asked` has been applied.
+    pub(crate) fn confirm(&self, asked: BootInstant) {
+        let mut as_of = self.as_of.lock();
+        *as_of = Some(as_of.map_or(asked, |known| known.max(asked)));
+    }
+
+    /// The maximum possible age of the state; `None` if it was never confirmed.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        let as_of = *self.as_of.lock();
+        as_of.map(BootInstant::age)
+    }
+
+    /// Whether the state is known to be no older than `bound`.
+    pub(crate) fn is_within(&self, bound: Duration) -> bool {
+        self.age().is_some_and(|age| age <= bound)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::{Connections, NodeIdentity, quick_replica};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_that_stops_before_it_has_caught_up_tries_no_longer() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+        Replica::format(dir.path(), options.membership, &options.store).await.expect("an empty folder");
+        // It belongs to no cluster that could tell it what is committed.
+        let replica = Replica::open(options, Arc::new(Connections::default())).await.expect("its own folder");
+        let options = StalenessOptions { ceiling: Duration::from_secs(10), poll: Duration::from_secs(1) };
+        let views = ReplicaViews::new(&replica, options);
+        let stopped = async {
+            tokio::join!(views.catch_up(), replica.shutdown());
+        };
+        // Less than one attempt takes.
+        tokio::time::timeout(CATCH_UP_TRY / 2, stopped).await.expect("it ends with the replica");
+        assert!(!views.is_fresh());
+    }
+
+    #[test]
+    fn a_state_is_as_old_as_its_youngest_confirmation() {
+        let freshness = ReplicaAge::default();
+        assert!(!freshness.is_within(Duration::MAX), "nothing was confirmed");
+        let before = |seconds| BootInstant::ago(Duration::from_secs(seconds));
+        freshness.confirm(before(20));
+        assert!(!freshness.is_within(Duration::from_secs(19)) && freshness.is_within(Duration::from_secs(600)));
+        freshness.confirm(before(10));
+        freshness.confirm(before(15));
+        assert!(freshness.is_within(Duration::from_secs(14)), "a confirmation that comes late takes nothing back");
+    }
+}

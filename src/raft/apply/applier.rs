@@ -1,0 +1,471 @@
+//! Applies entries to the state, in large batches where the result is the same.
+//!
+//! Commands that look at more than single keys (preconditions, deletion by filter, orphan guards) scan the committed
+//! state. So a batch is committed before each of them: they see exactly the state that the previous entry left.
+//! Remembered requests are looked up by key, through the batch, so they do not end a batch. Adding or deleting a store
+//! ends its batch, so that the committed state shows whether a store exists.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use openraft::EntryPayload;
+use quorate_core::model::{Author, Language, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ClusterSettings, FloorTable, PointTable, ShadowTable, SourceTable, cluster_settings, counters, enforcement_points,
+    floors, history, idempotency, openfga, schema_versions, shadows, sources, stores, suspensions, tuples,
+};
+use crate::entry_record::record_of;
+use crate::openraft_types::{Entry, LogId, StoredMembership};
+use crate::{
+    Applied, Command, CommandBody, FeatureLevel, NodeIdentity, OpenfgaChange, Outcome, Refusal, SupportedLevels, codec,
+};
+
+/// The context of a command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CommandContext<'a> {
+    /// The index of its entry.
+    pub(super) at: Revision,
+    /// The cluster's time, which decides what has expired.
+    pub(super) now: TimestampMs,
+    /// The same, if the command's store keeps the times of writes.
+    pub(super) write_time: Option<TimestampMs>,
+    /// Who asked for it, from the feature level that keeps this.
+    pub(super) author: Option<&'a Author>,
+    /// Its operation id.
+    pub(super) op_id: u128,
+    /// The feature level before it.
+    pub(super) level: FeatureLevel,
+    /// The term of the leader that appended it.
+    pub(super) term: u64,
+    /// The relations that sources owned before it.
+    pub(super) sources: &'a SourceTable,
+}
+
+/// The only writer of the state.
+pub(crate) struct Applier<S> {
+    store: Arc<S>,
+    state: AppliedState,
+    floors: Arc<FloorTable>,
+    shadows: Arc<ShadowTable>,
+    points: Arc<PointTable>,
+    sources: Arc<SourceTable>,
+    suspensions: Arc<SuspensionHistory>,
+    settings: Arc<ClusterSettings>,
+    supported: SupportedLevels,
+    /// Whether entries may be missing, as in openraft's own tests.
+    allows_gaps: bool,
+}
+
+/// Why entries were not applied. The node must stop.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Entries are missing before this one. A state that lacks them must not continue.
+    #[error(
+        "entry {index} of the log was to be applied after entry {last}: this node lacks what is between. Move its data \
+         folder away, and join as a new node with an empty one"
+    )]
+    Gap {
+        /// The entry.
+        index: u64,
+        /// The last applied entry.
+        last: u64,
+    },
+    /// Later entries may have a meaning that this program does not know.
+    #[error(
+        "the cluster is at feature level {level}, but this version only supports {supported}: start the previous version, \
+         or a newer one"
+    )]
+    Level {
+        /// The cluster's feature level.
+        level: FeatureLevel,
+        /// The levels that this program supports.
+        supported: SupportedLevels,
+    },
+}
+
+/// Applies entries, for any kind of state store.
+pub(crate) trait Apply: Send + Sync {
+    /// The position in the log, and the cluster's records.
+    fn state(&self) -> &AppliedState;
+
+    /// The floors in force. Each change makes a new table.
+    fn floors(&self) -> &Arc<FloorTable>;
+
+    /// The running shadows. Each change makes a new table.
+    fn shadows(&self) -> &Arc<ShadowTable>;
+
+    /// The enforcement points. Each change makes a new table.
+    fn points(&self) -> &Arc<PointTable>;
+
+    /// The suspensions. Each change makes a new value.
+    fn suspensions(&self) -> &Arc<SuspensionHistory>;
+
+    /// The cluster's settings in force. Each change makes a new value.
+    fn settings(&self) -> &Arc<ClusterSettings>;
+
+    /// Reads the state again, after the content of the store was replaced.
+    fn reload(&mut self) -> Result<(), StoreError>;
+
+    /// Applies consecutive entries, and returns one result for each, in order. On an error the node must stop: the
+    /// memory is then ahead of the store.
+    fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, ApplyError>;
+}
+
+impl<S: StateStore> Apply for Applier<S> {
+    fn state(&self) -> &AppliedState {
+        &self.state
+    }
+
+    fn floors(&self) -> &Arc<FloorTable> {
+        &self.floors
+    }
+
+    fn shadows(&self) -> &Arc<ShadowTable> {
+        &self.shadows
+    }
+
+    fn points(&self) -> &Arc<PointTable> {
+        &self.points
+    }
+
+    fn suspensions(&self) -> &Arc<SuspensionHistory> {
+        &self.suspensions
+    }
+
+    fn settings(&self) -> &Arc<ClusterSettings> {
+        &self.settings
+    }
+
+    fn reload(&mut self) -> Result<(), StoreError> {
+        self.state = read_state(&*self.store)?;
+        self.floors = Arc::new(FloorTable::read(&*self.store)?);
+        self.shadows = Arc::new(ShadowTable::read(&*self.store)?);
+        self.sources = Arc::new(SourceTable::read(&*self.store)?);
+        self.points = Arc::new(PointTable::read(&*self.store)?);
+        self.suspensions = Arc::new(suspensions::read(&*self.store)?);
+        self.settings = Arc::new(ClusterSettings::read(&*self.store)?);
+        Ok(())
+    }
+
+    fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, ApplyError> {
+        let mut applied = Vec::with_capacity(entries.len());
+        let mut rest = entries;
+        while !rest.is_empty() {
+            let ends = |pair: &[Entry]| changes_stores(&pair[0]) || scans(&pair[1]);
+            let cut = rest.windows(2).position(ends).map_or(rest.len(), |at| at + 1);
+            let (segment, later) = rest.split_at(cut);
+            self.apply_segment(segment, &mut applied)?;
+            rest = later;
+        }
+        Ok(applied)
+    }
+}
+
+impl<S: StateStore> Applier<S> {
+    /// Resumes from the state in `store`.
+    pub(crate) fn open(store: Arc<S>) -> Result<Self, StoreError> {
+        let (state, floors) = (read_state(&*store)?, Arc::new(FloorTable::read(&*store)?));
+        let shadows = Arc::new(ShadowTable::read(&*store)?);
+        let sources = Arc::new(SourceTable::read(&*store)?);
+        let points = Arc::new(PointTable::read(&*store)?);
+        let suspensions = Arc::new(suspensions::read(&*store)?);
+        let settings = Arc::new(ClusterSettings::read(&*store)?);
+        let supported = SupportedLevels::OURS;
+        Ok(Self {
+            store,
+            state,
+            floors,
+            shadows,
+            points,
+            sources,
+            suspensions,
+            settings,
+            supported,
+            allows_gaps: false,
+        })
+    }
+
+    /// Limits the supported feature levels.
+    pub(crate) fn supporting(self, supported: SupportedLevels) -> Self {
+        Self { supported, ..self }
+    }
+
+    /// Also applies entries that do not follow the last one.
+    #[cfg(test)]
+    pub(crate) fn allowing_gaps(self) -> Self {
+        Self { allows_gaps: true, ..self }
+    }
+
+    /// Applies entries of which only the first may scan, as one batch.
+    fn apply_segment(&mut self, segment: &[Entry], applied: &mut Vec<Applied>) -> Result<(), ApplyError> {
+        let store = Arc::clone(&self.store);
+        let mut batch = store.batch();
+        batch.fetch(&mut segment.iter().flat_map(written))?;
+        for entry in segment {
+            applied.push(self.step(&*store, &mut batch, entry)?);
+            let (level, supported) = (self.settings.level, self.supported);
+            if !supported.include(level) {
+                return Err(ApplyError::Level { level, supported });
+            }
+        }
+        batch.put_meta(MetaKey::Applied, &codec::encode_at(self.settings.level, &self.state))?;
+        Ok(batch.commit(self.state.revision())?)
+    }
+
+    fn step(&mut self, store: &S, batch: &mut S::Batch<'_>, entry: &Entry) -> Result<Applied, ApplyError> {
+        let index = entry.log_id.index;
+        // An empty state begins with whatever entry comes first.
+        let last = self.state.last.map(|last| last.index).filter(|last| last + 1 != index && !self.allows_gaps);
+        if let Some(last) = last {
+            return Err(ApplyError::Gap { index, last });
+        }
+        let at = Revision::new(index);
+        let applied = match &entry.payload {
+            EntryPayload::Blank => Applied::first(at, Outcome::Done),
+            EntryPayload::Normal(command) => self.command(store, batch, &entry.log_id, command)?,
+            EntryPayload::Membership(membership) => {
+                let kept: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
+                let before = self.state.membership.membership().nodes().map(|(id, _)| *id);
+                let gone: Vec<u64> = before.filter(|id| !kept.contains(id)).collect();
+                self.state.retired.extend(gone);
+                self.state.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                cluster_settings::retain(batch, &mut self.settings, &kept)?;
+                Applied::first(at, Outcome::Done)
+            }
+        };
+        let mut hash = blake3::Hasher::new();
+        hash.update(&self.state.chain).update(&record_of(entry)).update(&codec::encode(&applied));
+        self.state.chain = *hash.finalize().as_bytes();
+        self.state.last = Some(entry.log_id);
+        Ok(applied)
+    }
+
+    fn command(
+        &mut self,
+        store: &S,
+        batch: &mut S::Batch<'_>,
+        log_id: &LogId,
+        command: &Command,
+    ) -> Result<Applied, StoreError> {
+        let at = Revision::new(log_id.index);
+        self.state.cluster_time = self.state.cluster_time.max(command.proposed_at);
+        let (now, level) = (self.state.cluster_time, self.settings.level);
+        let sources = &*Arc::clone(&self.sources);
+        let author = history::author(&command.body, level);
+        let write_time = (author.is_some() || self.keeps_write_times(store, &command.body)?).then_some(now);
+        let (op_id, term) = (command.op_id, log_id.leader_id.term);
+        let stamp = CommandContext { at, now, write_time, author, op_id, level, term, sources };
+        let applied = match command.body.keyed() {
+            _ if self.lacks_store(store, &command.body)? => Applied::first(at, Outcome::Refused(Refusal::UnknownStore)),
+            None => Applied::first(at, self.body(store, batch, stamp, &command.body)?),
+            Some((id, request)) => match batch.request(id, &request.key)?.filter(|_| !Mutant::DedupeInMemory.is_on()) {
+                Some(record) => idempotency::recall(&record, request, at)?,
+                None => {
+                    let outcome = self.body(store, batch, stamp, &command.body)?;
+                    idempotency::remember(batch, &mut self.state, stamp, (id, request), &outcome)?;
+                    Applied::first(at, outcome)
+                }
+            },
+        };
+        if level < FeatureLevel::PROVENANCE && self.settings.level >= FeatureLevel::PROVENANCE {
+            history::begin(batch, stamp)?;
+        }
+        idempotency::forget(batch, &mut self.state, stamp)?;
+        Ok(applied)
+    }
+
+    /// Whether a command names a store that does not exist. Below [`FeatureLevel::STORES`], only the default store
+    /// exists.
+    fn lacks_store(&self, store: &S, body: &CommandBody) -> Result<bool, StoreError> {
+        match body.store().filter(|_| self.settings.level >= FeatureLevel::STORES) {
+            Some(id) => Ok(!store.has_store(id)?),
+            None => Ok(false),
+        }
+    }
+
+    /// Whether a command concerns a store whose language shows when relationships were written.
+    fn keeps_write_times(&self, store: &S, body: &CommandBody) -> Result<bool, StoreError> {
+        match body.store().filter(|_| self.settings.level >= FeatureLevel::WRITE_TIMES) {
+            Some(id) => Ok(store.store(id)?.is_some_and(|store| store.language == Language::Openfga)),
+            None => Ok(false),
+        }
+    }
+
+    fn body(
+        &mut self,
+        store: &S,
+        batch: &mut S::Batch<'_>,
+        stamp: CommandContext<'_>,
+        body: &CommandBody,
+    ) -> Result<Outcome, StoreError> {
+        if body.level() > self.settings.level {
+            return Ok(Outcome::Refused(Refusal::WrongLevel { current: self.settings.level }));
+        }
+        match body {
+            CommandBody::WriteTuples(write) => tuples::write(store, batch, stamp, write, None),
+            CommandBody::DeleteTuples(delete) => tuples::delete(store, batch, stamp, delete, None),
+            CommandBody::WriteSchema(write) => tuples::write_schema(store, batch, stamp, write),
+            CommandBody::ChangeCounter(change) => counters::change(batch, stamp.at, change),
+            CommandBody::AdmitNode(_) => {
+                let node_id = self.state.next_node_id;
+                self.state.next_node_id += 1;
+                Ok(Outcome::Admitted { node_id })
+            }
+            CommandBody::AdvanceWatermark { oldest } => {
+                // The state right before this entry is the newest that certainly exists.
+                let oldest = (*oldest).min(Revision::new(stamp.at.index().saturating_sub(1)));
+                batch.expire_below(oldest);
+                suspensions::forget_ended(batch, &mut self.suspensions, oldest)?;
+                Ok(Outcome::Done)
+            }
+            CommandBody::SetFloors(set) => floors::set(batch, &mut self.floors, stamp.at, set),
+            CommandBody::RaiseLevel(raise) => {
+                let members = self.members();
+                cluster_settings::raise(batch, &mut self.settings, &members, raise)
+            }
+            CommandBody::PlaceNode { node_id, locality } => {
+                let members = self.members();
+                cluster_settings::place(batch, &mut self.settings, &members, (*node_id, locality))
+            }
+            CommandBody::SetHomeRegion { region } => {
+                cluster_settings::set_home(batch, &mut self.settings, region.as_ref())
+            }
+            CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, stamp, remove),
+            CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, stamp, step, None),
+            CommandBody::JudgedChange(judged) => tuples::judged(store, batch, stamp, judged),
+            CommandBody::CreateStore(create) => stores::create(store, batch, stamp, create, ""),
+            CommandBody::DeleteStore(delete) => {
+                let Self { floors, shadows, points, sources, suspensions, .. } = self;
+                stores::delete(store, batch, (floors, shadows, points, sources, suspensions), stamp, *delete)
+            }
+            CommandBody::SetShadow(set) => shadows::set(batch, &mut self.shadows, stamp.at, set),
+            CommandBody::ChangeSuspensions(change) => {
+                history::note_time(batch, stamp)?;
+                suspensions::change(batch, &mut self.suspensions, stamp, change)
+            }
+            CommandBody::ChangeReleases(change) => schema_versions::change(store, batch, stamp, change),
+            CommandBody::Ingest(ingest) => sources::ingest(batch, stamp, ingest),
+            CommandBody::ChangeSource(change) => sources::change(batch, &mut self.sources, stamp, change),
+            CommandBody::ChangePoints(change) => enforcement_points::change(batch, &mut self.points, stamp, change),
+            CommandBody::Modelled(change) => openfga::change(store, batch, stamp, change),
+            CommandBody::Authored(authored) => self.body(store, batch, stamp, &authored.change),
+            CommandBody::UndoTuples(undo) => history::undo(store, batch, stamp, undo),
+        }
+    }
+
+    /// The members, including learners, as of the last applied entry.
+    fn members(&self) -> BTreeSet<u64> {
+        self.state.membership.membership().nodes().map(|(id, _)| *id).collect()
+    }
+}
+
+fn read_state<S: StateStore>(store: &S) -> Result<AppliedState, StoreError> {
+    let Some(record) = store.meta(MetaKey::Applied)? else { return Ok(AppliedState::default()) };
+    codec::decode(&record).map_err(|e| StoreError::Corrupt { place: "applied state", what: e.to_string() })
+}
+
+/// Whether an entry needs the committed state of the previous entry.
+fn scans(entry: &Entry) -> bool {
+    let EntryPayload::Normal(command) = &entry.payload else { return false };
+    match command.body.change() {
+        CommandBody::WriteTuples(write) => !write.preconditions.is_empty() || write.replaces_values(),
+        CommandBody::Authored(_) | CommandBody::UndoTuples(_) => true,
+        CommandBody::DeleteTuples(_)
+        | CommandBody::DeleteStep(_)
+        | CommandBody::JudgedChange(_)
+        | CommandBody::ChangeReleases(_) => true,
+        CommandBody::WriteSchema(write) => !write.orphan_guards.is_empty(),
+        CommandBody::ChangeCounter(_)
+        | CommandBody::AdmitNode(_)
+        | CommandBody::AdvanceWatermark { .. }
+        | CommandBody::SetFloors(_)
+        | CommandBody::RaiseLevel(_)
+        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetHomeRegion { .. }
+        | CommandBody::RemoveExpired(_)
+        | CommandBody::CreateStore(_)
+        | CommandBody::DeleteStore(_)
+        | CommandBody::SetShadow(_)
+        | CommandBody::ChangeSuspensions(_)
+        | CommandBody::ChangePoints(_)
+        | CommandBody::Ingest(_)
+        | CommandBody::ChangeSource(_)
+        | CommandBody::Modelled(_) => false,
+    }
+}
+
+/// Whether an entry may add or delete a store.
+fn changes_stores(entry: &Entry) -> bool {
+    let EntryPayload::Normal(command) = &entry.payload else { return false };
+    matches!(
+        command.body.change(),
+        CommandBody::CreateStore(_)
+            | CommandBody::DeleteStore(_)
+            | CommandBody::Modelled(OpenfgaChange::CreateStore { .. })
+    )
+}
+
+/// The tuples that applying an entry looks up.
+fn written(entry: &Entry) -> impl Iterator<Item = (StoreId, &TupleKey)> {
+    let body = match &entry.payload {
+        EntryPayload::Normal(Command { body, .. }) => Some(body.change()),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    };
+    let write = body.and_then(|body| if let CommandBody::WriteTuples(write) = body { Some(write) } else { None });
+    let remove = body.and_then(|body| if let CommandBody::RemoveExpired(remove) = body { Some(remove) } else { None });
+    let strict =
+        body.and_then(|body| if let CommandBody::Modelled(change) = body { change.write_of_tuples() } else { None });
+    let strict = strict.into_iter().flat_map(|write| write.keys().map(|key| (write.store, key)));
+    let written =
+        write.into_iter().flat_map(|write| write.updates.iter().map(|update| (write.store, &update.tuple.key)));
+    written.chain(strict).chain(remove.into_iter().flat_map(|remove| remove.keys.iter().map(|key| (remove.store, key))))
+}
+
+// The replicated record beside the tuples: the position in the log, and the cluster's own data.
+
+/// The applied state, written in the same batch as the effects of the entries that it covers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AppliedState {
+    /// The last applied entry.
+    pub last: Option<LogId>,
+    /// The membership in force at that entry.
+    pub membership: StoredMembership,
+    /// `H(i) = blake3(H(i-1), entry, outcome)`. Nodes that agree up to an index have the same value there.
+    pub chain: [u8; 32],
+    /// The largest leader time seen in an entry. Never decreases.
+    pub cluster_time: TimestampMs,
+    /// The next node id to assign. Never decreases, so that no id is used twice.
+    pub next_node_id: u64,
+    /// The oldest remembered request: its revision, and the cluster's time then. Saves a search for it.
+    pub oldest_request: Option<(Revision, TimestampMs)>,
+    /// Former members. A node that comes back is told that it was removed.
+    pub retired: BTreeSet<u64>,
+}
+
+impl AppliedState {
+    /// The revision of the last applied entry.
+    pub(crate) fn revision(&self) -> Revision {
+        self.last.as_ref().map_or(Revision::ZERO, |id| Revision::new(id.index))
+    }
+}
+
+impl Default for AppliedState {
+    fn default() -> Self {
+        Self {
+            last: None,
+            membership: StoredMembership::default(),
+            chain: [0; 32],
+            cluster_time: TimestampMs(0),
+            next_node_id: NodeIdentity::FIRST_NODE_ID + 1,
+            oldest_request: None,
+            retired: BTreeSet::new(),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What apply keeps of each write, from [`FeatureLevel::PROVENANCE`] on, and how it takes a write back.
+//!
+//! The ledger of the default store has the times that no changelog has:
+//!
+//! ```text
+//! w                            the entry after which every change has its time, and its own time
+//! w | !milliseconds | !index   nothing: that entry changed suspensions then. The latest comes first
+//! ```
+
+use std::ops::ControlFlow;
+
+use quorate_core::model::{Author, Revision, StoreId, TimestampMs, TupleUpdate, WriteRecord};
+use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
+
+use super::applier::CommandContext;
+use super::tuples;
+use crate::{CommandBody, FeatureLevel, Outcome, Refusal, UndoTuples, codec};
+
+const TIMES: u8 = b'w';
+
+/// The author to keep with a command at this level.
+pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author> {
+    static THE_CLUSTER: Author = Author { key: String::new(), reason: String::new(), operation: 0 };
+    (level >= FeatureLevel::PROVENANCE).then(|| body.author().unwrap_or(&THE_CLUSTER))
+}
+
+/// Notes that every change after this command has its time.
+pub(super) fn begin<B: StateBatch>(batch: &mut B, stamp: CommandContext<'_>) -> Result<(), StoreError> {
+    batch.put_ledger(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(stamp.at, stamp.now))))
+}
+
+/// The entry after which the changes of all stores have their times, and its own time; `None` below that level.
+pub fn timed_since(ledger: &dyn KeyValues) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
+    let Some(record) = ledger.kept_under(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
+    codec::decode(&record).map(Some).map_err(|e| StoreError::Corrupt { place: "times of writes", what: e.to_string() })
+}
+
+/// Notes the time of a command that changes answers, and is in no changelog.
+pub(super) fn note_time<B: StateBatch>(batch: &mut B, stamp: CommandContext<'_>) -> Result<(), StoreError> {
+    let key = [&[TIMES][..], &(!stamp.now.0).to_be_bytes(), &(!stamp.at.index()).to_be_bytes()].concat();
+    batch.put_ledger(StoreId::DEFAULT, &key, Some(&[]))
+}
+
+/// The latest of those commands that `is_wanted`, by its index and time.
+pub fn last_noted(
+    ledger: &dyn KeyValues,
+    is_wanted: impl Fn(Revision, TimestampMs) -> bool,
+) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
+    let number = |bytes: Option<&[u8]>| Some(!u64::from_be_bytes(bytes?.try_into().ok()?));
+    let mut found = None;
+    ledger.kept(StoreId::DEFAULT, &[TIMES, 0], &[TIMES + 1], &mut |key, _| {
+        let noted = number(key.get(9..)).map(Revision::new).zip(number(key.get(1..9)).map(TimestampMs));
+        found = noted.filter(|(at, time)| is_wanted(*at, *time));
+        if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(found)
+}
+
+impl CommandContext<'_> {
+    /// The changelog record of the command, which makes these updates.
+    pub(super) fn change(self, updates: Vec<TupleUpdate>, metadata_json: String) -> ChangeRecord {
+        let (op_id, time, author) = (self.op_id, self.write_time, self.author.cloned());
+        ChangeRecord { op_id, updates, schema_changed: false, metadata_json, time, author }
+    }
+
+    /// The changelog record of the command, which changes what judges questions.
+    pub(super) fn schema_change(self, metadata_json: String) -> ChangeRecord {
+        ChangeRecord { schema_changed: true, ..self.change(Vec::new(), metadata_json) }
+    }
+
+    /// The time that each written tuple must keep by itself, since no record of the write does.
+    pub(super) fn tuple_time(self) -> Option<TimestampMs> {
+        self.write_time.filter(|_| self.author.is_none())
+    }
+
+    /// Keeps the record of the command, which writes a version of the schema.
+    pub(super) fn date_schema<B: StateBatch>(self, batch: &mut B, store: StoreId) -> Result<(), StoreError> {
+        let Some(author) = self.author.cloned() else { return Ok(()) };
+        batch.put_write_record(store, self.at, &WriteRecord { time: self.now, author })
+    }
+}
+
+/// Takes back changes of an earlier write. Reads the committed state, so it must be the first entry of its batch.
+pub(super) fn undo<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    UndoTuples { of: _, planned_at, write }: &UndoTuples,
+) -> Result<Outcome, StoreError> {
+    // Of a deletion that history no longer needs, some nodes still have a trace, and others none.
+    if *planned_at < store.oldest() {
+        return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+    }
+    let view = store.view(write.store, store.applied())?;
+    for update in &write.updates {
+        let key = &update.tuple.key;
+        let replaced = if update.kind.replaces() { tuples::other_values(&*view.tuples(), key)? } else { Vec::new() };
+        for key in replaced.iter().map(|other| &other.tuple.key).chain([key]) {
+            if view.metadata().last_change(key, view.revision())?.is_some_and(|(at, _)| at > *planned_at) {
+                return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+            }
+        }
+    }
+    tuples::write(store, batch, stamp, write, None)
+}

@@ -1,0 +1,70 @@
+//! Requests with idempotency keys: remembered when they take effect, forgotten when they are old.
+//!
+//! A request is forgotten only when both the cluster's time and the log have advanced far enough: counting entries
+//! alone would shorten the time under load, and time alone would let one leader's wrong clock drop a request that is a
+//! second old. Refused requests are not remembered: they had no effect that a repetition could double.
+
+use quorate_core::model::{Revision, StoreId, TimestampMs, limits};
+use quorate_storage::store::{RequestRecord, StateBatch, StoreError};
+
+use super::applier::{AppliedState, CommandContext};
+use crate::{Applied, KeyedRequest, Outcome, Refusal, codec};
+
+/// Remembers `request` if `outcome` says that it took effect.
+pub(super) fn remember<B: StateBatch>(
+    batch: &mut B,
+    state: &mut AppliedState,
+    stamp: CommandContext<'_>,
+    (store, request): (StoreId, &KeyedRequest),
+    outcome: &Outcome,
+) -> Result<(), StoreError> {
+    let Some(record) = request_record(request, (stamp.at, stamp.now), outcome) else { return Ok(()) };
+    batch.put_request(store, &request.key, &record)?;
+    state.oldest_request.get_or_insert((stamp.at, stamp.now));
+    Ok(())
+}
+
+/// Forgets old requests, oldest first and a few at a time.
+pub(super) fn forget<B: StateBatch>(
+    batch: &mut B,
+    state: &mut AppliedState,
+    stamp: CommandContext<'_>,
+) -> Result<(), StoreError> {
+    for _ in 0..limits::IDEMPOTENCY_KEYS_FORGOTTEN_PER_ENTRY {
+        let Some((at, time)) = state.oldest_request else { return Ok(()) };
+        let entries = stamp.at.index().saturating_sub(at.index());
+        let millis = stamp.now.0.saturating_sub(time.0);
+        if entries < limits::IDEMPOTENCY_WINDOW_ENTRIES || millis < limits::IDEMPOTENCY_WINDOW_MS {
+            return Ok(());
+        }
+        if let Some((store, key, _)) = batch.oldest_request(at)? {
+            batch.forget_request(store, &key)?;
+        }
+        state.oldest_request = batch.oldest_request(at)?.map(|(_, _, record)| (record.at, record.time));
+    }
+    Ok(())
+}
+
+// Decides what is remembered of a request that took effect, and how a repetition is answered. The only place that
+// judges this.
+
+/// The record of a `request` that had `outcome` at this revision and time of the cluster; `None` if it had no effect.
+#[must_use]
+pub(super) fn request_record(
+    request: &KeyedRequest,
+    (at, time): (Revision, TimestampMs),
+    outcome: &Outcome,
+) -> Option<RequestRecord> {
+    let had_effect = outcome.refusal().is_none();
+    had_effect.then(|| RequestRecord { at, time, digest: request.digest, outcome: codec::encode(outcome) })
+}
+
+/// The result at `at` of a `request` whose key is remembered with `record`.
+pub fn recall(record: &RequestRecord, request: &KeyedRequest, at: Revision) -> Result<Applied, StoreError> {
+    if record.digest != request.digest {
+        return Ok(Applied::first(at, Outcome::Refused(Refusal::KeyReused)));
+    }
+    let outcome = codec::decode(&record.outcome)
+        .map_err(|error| StoreError::Corrupt { place: "requests", what: error.to_string() })?;
+    Ok(Applied { revision: record.at, outcome, repeated: true })
+}

@@ -1,0 +1,109 @@
+//! Changes to stores whose language has models.
+
+use quorate_core::model::{ModelUlid, Qualifiers, StoreId, TimestampMs, Tuple, TupleUpdate, UpdateKind};
+use quorate_storage::store::{StateBatch, StateStore, StoreError, metadata_of};
+
+use super::applier::CommandContext;
+use super::{preconditions, stores};
+use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
+
+/// Applies a change to such a store.
+pub(super) fn change<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    change: &OpenfgaChange,
+) -> Result<Outcome, StoreError> {
+    match change {
+        OpenfgaChange::CreateStore { create, label } => stores::create(store, batch, stamp, create, label),
+        OpenfgaChange::WriteModel(write) | OpenfgaChange::WriteModelOnce { write, .. } => {
+            write_model(batch, stamp, write)
+        }
+        OpenfgaChange::WriteTuples(write) => write_tuples(batch, stamp, write, &[]),
+        OpenfgaChange::WriteDated { write, times } => write_tuples(batch, stamp, write, times),
+        OpenfgaChange::WriteAssertions { store, model, bytes } => {
+            write_assertions(batch, stamp, (*store, *model), bytes)
+        }
+    }
+}
+
+fn write_assertions<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    (store, model): (StoreId, ModelUlid),
+    bytes: &[u8],
+) -> Result<Outcome, StoreError> {
+    batch.put_assertions(store, stamp.at, model, bytes)?;
+    Ok(Outcome::Done)
+}
+
+fn write_model<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    write: &WriteModel,
+) -> Result<Outcome, StoreError> {
+    let WriteModel { store, id, text } = write;
+    if batch.has_model(*store, *id)? {
+        return Ok(Outcome::Refused(Refusal::ModelExists));
+    }
+    batch.put_model(*store, (stamp.at, stamp.at), *id, text)?;
+    stamp.date_schema(batch, *store)?;
+    batch.put_change(*store, stamp.at, &stamp.schema_change(metadata_of(stamp.now)))?;
+    Ok(Outcome::Done)
+}
+
+/// Judges the whole write before it writes anything. No tuple occurs twice in it. The tuples to write may have times of
+/// their own, which are those of an earlier system, and never in the future.
+fn write_tuples<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    write: &OpenfgaWrite,
+    times: &[Option<TimestampMs>],
+) -> Result<Outcome, StoreError> {
+    let OpenfgaWrite { store, latest, deletes, ignores_missing, writes, ignores_existing, request: _ } = write;
+    if let Some(refusal) =
+        latest.map(|latest| preconditions::schema(batch, *store, Some(latest))).transpose()?.flatten()
+    {
+        return Ok(Outcome::Refused(refusal));
+    }
+    if let Some(refusal) = stamp.sources.refuse(*store, write.keys()) {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let counts = |it: &Qualifiers| !it.expired(stamp.now);
+    let mut updates = Vec::with_capacity(deletes.len() + writes.len());
+    for key in deletes {
+        match batch.lookup(*store, key)?.filter(counts) {
+            Some(qualifiers) => {
+                let tuple = Tuple { key: key.clone(), qualifiers };
+                updates.push(TupleUpdate { kind: UpdateKind::Delete, tuple });
+            }
+            None if *ignores_missing => {}
+            None => return Ok(Outcome::Refused(Refusal::TupleMissing { key: key.clone() })),
+        }
+    }
+    let (first, mut own_times) = (updates.len(), Vec::new());
+    for (place, tuple) in writes.iter().enumerate() {
+        let key = || tuple.key.clone();
+        match batch.lookup(*store, &tuple.key)?.filter(counts) {
+            None => {
+                updates.push(TupleUpdate { kind: UpdateKind::Touch, tuple: tuple.clone() });
+                own_times.push(times.get(place).copied().flatten());
+            }
+            Some(_) if !ignores_existing => return Ok(Outcome::Refused(Refusal::AlreadyExists { key: key() })),
+            Some(current) if current == tuple.qualifiers => {}
+            Some(_) => return Ok(Outcome::Refused(Refusal::TupleDiffers { key: key() })),
+        }
+    }
+    let (deleted, written) = updates.split_at(first);
+    for TupleUpdate { tuple, .. } in deleted {
+        batch.delete(*store, stamp.at, &tuple.key)?;
+    }
+    for (TupleUpdate { tuple, .. }, own) in written.iter().zip(own_times) {
+        let time = own.zip(stamp.write_time).map(|(own, now)| own.min(now)).or(stamp.tuple_time());
+        batch.put_at_time(*store, stamp.at, tuple, time)?;
+    }
+    if !updates.is_empty() {
+        batch.put_change(*store, stamp.at, &stamp.change(updates, metadata_of(stamp.now)))?;
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,170 @@
+//! Changes to the schema versions that a store has beside the active one.
+//!
+//! A version that is being rolled out was judged when the rollout began. Since then every write is valid under both
+//! versions: so it can be put in force, or withdrawn, whatever was written.
+
+use quorate_core::model::{
+    KeptSchema, Language, ModelUlid, RetiredSchema, Rollout, SchemaReleases, SchemaVersionId, StoreId, limits,
+    text_hash,
+};
+use quorate_storage::store::{StateBatch, StateStore, StoreError, StoredSchema};
+
+use super::applier::CommandContext;
+use super::preconditions::{self, OrphanGuards};
+use crate::{ChangeReleases, Outcome, Refusal, ReleaseChange, StartRollout};
+
+/// Changes the versions of a store. Reads the committed state, so it must be the first entry of its batch.
+pub(super) fn change<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    ChangeReleases { store: id, change }: &ChangeReleases,
+) -> Result<Outcome, StoreError> {
+    let (id, at) = (*id, stamp.at);
+    let mut releases = batch.releases(id)?.as_deref().cloned().unwrap_or_default();
+    let mut outcome = Outcome::Done;
+    let judges_otherwise = match change {
+        ReleaseChange::Keep { text } | ReleaseChange::KeepOnce { text, .. } => {
+            let hash = text_hash(text);
+            if let Some(kept) = releases.kept.iter().find(|kept| kept.hash == hash) {
+                return Ok(Outcome::SchemaKept { version: kept.id });
+            }
+            let version = SchemaVersionId::new(at, text);
+            if let Some(refusal) = keep(batch, (id, &mut releases), stamp, (version, text), false)? {
+                return Ok(Outcome::Refused(refusal));
+            }
+            stamp.date_schema(batch, id)?;
+            outcome = Outcome::SchemaKept { version };
+            false
+        }
+        ReleaseChange::Release { version, text } => {
+            match (releases.kept.iter_mut().find(|kept| kept.id == *version), text) {
+                (Some(kept), _) => kept.released = true,
+                (None, Some(text)) if SchemaVersionId::new(version.written_at(), text) == *version => {
+                    if let Some(refusal) = keep(batch, (id, &mut releases), stamp, (*version, text), true)? {
+                        return Ok(Outcome::Refused(refusal));
+                    }
+                }
+                (None, _) => return Ok(Outcome::Refused(Refusal::UnknownVersion)),
+            }
+            releases.retired.retain(|retired| retired.id != *version);
+            false
+        }
+        ReleaseChange::Retire { version } => {
+            if let Some(rollout) = releases.rollout.filter(|rollout| rollout.version == *version) {
+                return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));
+            }
+            let Some(place) = releases.kept.iter().position(|kept| kept.id == *version) else {
+                return Ok(Outcome::Refused(Refusal::UnknownVersion));
+            };
+            let KeptSchema { id, kept_at, .. } = releases.kept.remove(place);
+            releases.retired.push(RetiredSchema { id, retired_at: at, kept_at });
+            let forgotten = releases.retired.len().saturating_sub(limits::RETIRED_SCHEMAS);
+            releases.retired.drain(..forgotten);
+            false
+        }
+        ReleaseChange::StartRollout(start) => {
+            if let Some(refusal) = judge_start(store, batch, id, &releases, stamp, start)? {
+                return Ok(Outcome::Refused(refusal));
+            }
+            let StartRollout { version, by, share, .. } = *start;
+            releases.rollout = Some(Rollout { version, by, share, started_at: at });
+            releases.stricter_since = at;
+            true
+        }
+        ReleaseChange::StepRollout { version, share } => {
+            let Some(rollout) = releases.rollout.as_mut().filter(|rollout| rollout.version == *version) else {
+                return Ok(Outcome::Refused(Refusal::NoRollout));
+            };
+            rollout.share = *share;
+            true
+        }
+        ReleaseChange::FinishRollout { version } => {
+            let Some(rollout) = releases.rollout.take_if(|rollout| rollout.version == *version) else {
+                return Ok(Outcome::Refused(Refusal::NoRollout));
+            };
+            let kept = releases.kept(rollout.version).map(|kept| kept.kept_at);
+            let schema =
+                kept.map(|kept_at| store.view(id, store.applied())?.metadata().kept_schema(kept_at)).transpose()?;
+            let missing =
+                || StoreError::Corrupt { place: "schema releases", what: "a text that is named is gone".into() };
+            let schema = schema.flatten().ok_or_else(missing)?;
+            let language = store.view(id, store.applied())?.metadata().schema()?.map(|in_force| in_force.language);
+            enforce(batch, stamp, (id, language), &schema)?;
+            // Once in force, it is kept like all others.
+            releases.kept.retain(|kept| kept.released || kept.id != *version);
+            true
+        }
+        ReleaseChange::StopRollout { version } => {
+            if releases.rollout.take_if(|rollout| rollout.version == *version).is_none() {
+                return Ok(Outcome::Refused(Refusal::NoRollout));
+            }
+            true
+        }
+    };
+    batch.put_releases(id, at, &releases)?;
+    if judges_otherwise {
+        // Caches of answers must be notified.
+        batch.put_change(id, at, &stamp.schema_change(String::new()))?;
+    }
+    Ok(outcome)
+}
+
+/// Activates a version, be it a schema or a model.
+fn enforce<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    (store, language): (StoreId, Option<Language>),
+    StoredSchema { written_at, text, .. }: &StoredSchema,
+) -> Result<(), StoreError> {
+    match language {
+        Some(Language::Openfga) => {
+            let id = ModelUlid::new(stamp.now, stamp.op_id);
+            batch.put_model(store, (stamp.at, *written_at), id, text)
+        }
+        Some(Language::Spicedb) | None => batch.enforce_schema(store, stamp.at, *written_at, text),
+    }
+}
+
+/// Keeps the text of a version, if there is room for it.
+fn keep<B: StateBatch>(
+    batch: &mut B,
+    (store, releases): (StoreId, &mut SchemaReleases),
+    CommandContext { at, .. }: CommandContext<'_>,
+    (id, text): (SchemaVersionId, &str),
+    released: bool,
+) -> Result<Option<Refusal>, StoreError> {
+    if releases.kept.len() >= limits::KEPT_SCHEMAS {
+        return Ok(Some(Refusal::TooManyVersions { limit: limits::KEPT_SCHEMAS as u64 }));
+    }
+    batch.keep_schema(store, at, id.written_at(), text)?;
+    releases.kept.push(KeptSchema { id, kept_at: at, hash: text_hash(text), bytes: text.len() as u64, released });
+    Ok(None)
+}
+
+/// Whether a version can begin to validate writes.
+fn judge_start<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    id: StoreId,
+    releases: &SchemaReleases,
+    stamp: CommandContext<'_>,
+    start: &StartRollout,
+) -> Result<Option<Refusal>, StoreError> {
+    if let Some(Rollout { version, .. }) = releases.rollout {
+        return Ok(Some(Refusal::RolloutUnderWay { version }));
+    }
+    if releases.kept(start.version).is_none() {
+        return Ok(Some(Refusal::UnknownVersion));
+    }
+    if let Some(refusal) = preconditions::schema(batch, id, start.replaces)? {
+        return Ok(Some(refusal));
+    }
+    if start.orphan_guards.is_empty() {
+        return Ok(None);
+    }
+    let view = store.view(id, store.applied())?;
+    let StartRollout { orphan_guards, judged_at, expired_by, .. } = start;
+    let guards = OrphanGuards { store: id, filters: orphan_guards, judged_at: *judged_at, expired_by: *expired_by };
+    preconditions::orphans(store, &*view, &guards, (stamp.now, stamp.level))
+}

@@ -1,0 +1,159 @@
+//! The effect of a command on the rows of a source. All of it is computed before anything is written, since it may
+//! exceed the limits of the source.
+
+use quorate_core::model::{RowName, RowVersion, SourceName, StoreId, Tuple, TupleUpdate, limits};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{StateBatch, StoreError};
+
+use super::super::applier::CommandContext;
+use super::reference_counts::ReferenceCounts;
+use crate::sources::{LedgerKey, Row, RowState, SourceBound, SourceCounts, SourceRefusal, SourceReport, SourceState};
+
+/// A changed row: its name, its old state, and its new state.
+type RowReplacement = (RowName, Option<Row>, Option<Row>);
+
+fn given(row: &Option<Row>) -> &[Tuple] {
+    row.as_ref().map_or(&[], |row| row.state.given())
+}
+
+/// A source while a command changes it.
+#[derive(Debug)]
+pub(super) struct ChangeSet<'a> {
+    pub(super) store: StoreId,
+    pub(super) name: &'a SourceName,
+    /// The state of the source, including its counts.
+    pub(super) state: SourceState,
+    owners: ReferenceCounts,
+    rows: Vec<RowReplacement>,
+    /// The updates to relationships that do not come from rows.
+    pub(super) updates: Vec<TupleUpdate>,
+}
+
+impl<'a> ChangeSet<'a> {
+    /// Reads the source of this name, if it exists.
+    pub(super) fn read<B: StateBatch>(
+        batch: &mut B,
+        store: StoreId,
+        name: &'a SourceName,
+    ) -> Result<Option<Self>, StoreError> {
+        let Some(record) = batch.ledger(store, &LedgerKey::Source(name).key())? else { return Ok(None) };
+        Ok(Some(Self::of(store, name, SourceState::decode(&record)?)))
+    }
+
+    pub(super) fn of(store: StoreId, name: &'a SourceName, state: SourceState) -> Self {
+        Self { store, name, state, owners: ReferenceCounts::default(), rows: Vec::new(), updates: Vec::new() }
+    }
+
+    /// Reads the known states of these rows, in their order. Also prefetches, in one read, the relationships that they
+    /// give and the `others`.
+    pub(super) fn rows<'b, B: StateBatch>(
+        &self,
+        batch: &mut B,
+        names: impl Iterator<Item = &'b RowName>,
+        others: impl Iterator<Item = &'b Tuple>,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let keys: Vec<Vec<u8>> = names.map(|row| LedgerKey::Row(self.state.number, row).key()).collect();
+        batch.fetch_ledger(self.store, keys.clone())?;
+        let read = |key: &Vec<u8>| batch.ledger(self.store, key)?.map(|record| Row::decode(&record)).transpose();
+        let found: Vec<Option<Row>> = keys.iter().map(read).collect::<Result<_, StoreError>>()?;
+        let mut given: Vec<&Tuple> = others.collect();
+        given.extend(found.iter().flatten().flat_map(|row| row.state.given()));
+        ReferenceCounts::fetch(batch, (self.store, &self.state), given.iter().copied())?;
+        Ok(found)
+    }
+
+    /// Whether a row state with this version is newer than the known one.
+    pub(super) fn is_newer(&self, version: RowVersion, known: &Row) -> bool {
+        let again = known.round < self.state.round || known.state.is_unapplied();
+        known.round < self.state.comparable_since
+            || version > known.version
+            || (version == known.version && again)
+            || Mutant::OlderRowsWin.is_on()
+    }
+
+    /// Replaces the state of a row, and changes its relationships accordingly.
+    pub(super) fn replace<B: StateBatch>(
+        &mut self,
+        batch: &mut B,
+        name: &RowName,
+        before: Option<Row>,
+        after: Option<Row>,
+    ) -> Result<(), StoreError> {
+        self.owners.change(batch, (self.store, &self.state), (given(&before), given(&after)))?;
+        self.forget(name, before, after);
+        Ok(())
+    }
+
+    /// Replaces the state of a row, but leaves its relationships as they are.
+    pub(super) fn forget(&mut self, name: &RowName, before: Option<Row>, after: Option<Row>) {
+        if before.is_none() && after.is_none() {
+            return;
+        }
+        let (round, counts) = (self.state.round, &mut self.state.counts);
+        let is_unsent = |row: &Row| row.state.is_there() && row.round < round;
+        if let Some(row) = &before {
+            *counts.of(&row.state) -= 1;
+            counts.unsent -= u64::from(is_unsent(row));
+        }
+        if let Some(row) = &after {
+            *counts.of(&row.state) += 1;
+            counts.unsent += u64::from(is_unsent(row));
+        }
+        self.rows.push((name.clone(), before, after));
+    }
+
+    /// The limit that the source would exceed now and did not exceed before.
+    pub(super) fn too_many(&self, before: &SourceCounts) -> Option<SourceRefusal> {
+        let parked = |counts: &SourceCounts| counts.unaccepted + counts.waiting;
+        let dead = |counts: &SourceCounts| counts.failed + counts.retried;
+        let now = &self.state.counts;
+        let bounds = [
+            (SourceBound::Parked, parked(now), parked(before), limits::PARKED_ROWS),
+            (SourceBound::Dead, dead(now), dead(before), limits::DEAD_ROWS),
+            (SourceBound::Tombstones, now.gone, before.gone, limits::DELETED_ROWS),
+        ];
+        let full = bounds.into_iter().find(|(_, now, before, limit)| now > limit && now > before);
+        full.map(|(what, _, _, limit)| SourceRefusal::Full { what, limit })
+    }
+
+    /// Writes all changes, and reports the changed relationships to watchers.
+    pub(super) fn write<B: StateBatch>(
+        mut self,
+        batch: &mut B,
+        stamp: CommandContext<'_>,
+        mut report: SourceReport,
+    ) -> Result<SourceReport, StoreError> {
+        let (store, number) = (self.store, self.state.number);
+        report.rows = self.rows.len() as u64;
+        for (name, before, after) in self.rows {
+            let record = after.as_ref().map(Row::encode);
+            batch.put_ledger(store, &LedgerKey::Row(number, &name).key(), record.as_deref())?;
+            let is_unapplied = |row: &Option<Row>| row.as_ref().is_some_and(|row| row.state.is_unapplied());
+            if is_unapplied(&before) != is_unapplied(&after) {
+                let mark = is_unapplied(&after).then_some(&[][..]);
+                batch.put_ledger(store, &LedgerKey::Unapplied(number, &name).key(), mark)?;
+            }
+            let gone = |row: &Option<Row>| match row {
+                Some(Row { state: RowState::Gone { since }, .. }) => Some(*since),
+                Some(_) | None => None,
+            };
+            let (was, is) = (gone(&before), gone(&after));
+            if let Some(since) = was.filter(|_| was != is) {
+                batch.put_ledger(store, &LedgerKey::Deleted(number, since, &name).key(), None)?;
+            }
+            if let Some(since) = is.filter(|_| was != is) {
+                batch.put_ledger(store, &LedgerKey::Deleted(number, since, &name).key(), Some(&[]))?;
+            }
+        }
+        self.updates.extend(self.owners.write(batch, (store, &mut self.state), stamp)?);
+        if !self.updates.is_empty() {
+            let metadata_json = format!("{{\"source\":\"{}\"}}", self.name);
+            batch.put_change(store, stamp.at, &stamp.change(self.updates, metadata_json))?;
+        }
+        batch.put_ledger(store, &LedgerKey::Source(self.name).key(), Some(&self.state.encode()))?;
+        report.epoch = self.state.session.epoch;
+        report.counts = self.state.counts;
+        report.judged_by = self.state.judged_by;
+        Ok(report)
+    }
+}

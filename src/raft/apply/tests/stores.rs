@@ -1,0 +1,79 @@
+//! Stores: entries add and delete them, and nothing can be changed in one that does not exist.
+
+use quorate_core::model::{Language, StoreName, StoreRef, StoreUlid};
+use quorate_storage::store::StoreCatalog;
+
+use super::*;
+use crate::{CreateStore, DeleteStore};
+
+fn ulid(number: u8) -> StoreUlid {
+    StoreUlid::new(TimestampMs(1), number.into())
+}
+
+pub(super) fn create(number: u8, name: &str) -> CommandBody {
+    let name = StoreName::new(name).unwrap();
+    CommandBody::CreateStore(CreateStore { ulid: ulid(number), name, language: Language::Spicedb })
+}
+
+pub(super) fn remove(number: u8) -> CommandBody {
+    CommandBody::DeleteStore(DeleteStore { ulid: ulid(number) })
+}
+
+/// The schema of another store.
+fn schema_in(store: StoreId) -> CommandBody {
+    let CommandBody::WriteSchema(write) = schema(None, vec![]) else { unreachable!("it is a schema") };
+    CommandBody::WriteSchema(WriteSchema { store, ..write })
+}
+
+#[test]
+fn a_store_has_its_number_for_good_and_nobody_writes_to_one_that_is_gone() {
+    let [second, third] = [2, 3].map(StoreId::new);
+    let (created, refused) = (|store| Outcome::StoreCreated { store }, Outcome::Refused);
+    let cases = [
+        (create(1, "acme"), refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),
+        (schema_in(StoreId::new(9)), Outcome::Done),
+        (raise(4, &[]), Outcome::Done),
+        (create(1, "acme"), created(second)),
+        (create(2, "acme"), refused(Refusal::StoreExists)),
+        (create(1, "other"), refused(Refusal::StoreExists)),
+        (create(3, "default"), refused(Refusal::StoreExists)),
+        (schema_in(second), Outcome::Done),
+        (floor(second, 0, "payment"), Outcome::Done),
+        (keyed(schema_in(second), 2), refused(Refusal::SchemaChanged { current: Some(Revision::new(8)) })),
+        (remove(1), Outcome::Done),
+        (remove(1), refused(Refusal::UnknownStore)),
+        (schema_in(second), refused(Refusal::UnknownStore)),
+        (floor(second, 9, "payment"), refused(Refusal::UnknownStore)),
+        (create(4, "acme"), created(third)),
+        (create(5, "b"), created(StoreId::new(4))),
+        (write(1, vec![], vec![]), refused(Refusal::SchemaChanged { current: None })),
+    ];
+    let (bodies, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
+    assert_eq!(outcomes(bodies.clone()), expected);
+
+    let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
+    let (_dir, store) = rocks();
+    apply(&store, &log, 3);
+    let named = |name: &str| store.find_store(&StoreRef::Name(StoreName::new(name).unwrap())).unwrap();
+    let acme = named("acme").expect("it was created again");
+    let expected = StoreRecord {
+        id: third,
+        ulid: ulid(4),
+        name: StoreName::new("acme").unwrap(),
+        label: String::new(),
+        language: Language::Spicedb,
+        created_at: Revision::new(15),
+    };
+    assert_eq!(acme, expected);
+    assert_eq!(*FloorTable::read(&*store).unwrap().of(second), Arc::default(), "they went with the store");
+}
+
+/// The requests of a deleted store are not remembered: a repetition is refused.
+#[test]
+fn a_repetition_is_not_answered_for_a_store_that_is_gone() {
+    let of_second = keyed(schema_in(StoreId::new(2)), 1);
+    let bodies = vec![raise(4, &[]), create(1, "acme"), of_second.clone(), of_second.clone(), remove(1), of_second];
+    let found = outcomes(bodies);
+    assert_eq!(found[2..4], [Outcome::Done, Outcome::Done]);
+    assert_eq!(found[5], Outcome::Refused(Refusal::UnknownStore));
+}

@@ -1,0 +1,336 @@
+//! Applies commands to the tuples and to the schema.
+//!
+//! From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored, and deletions are reported with the qualifiers of
+//! the tuple. Below that level, each function behaves as it did before the level existed, byte for byte.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreError, TupleReader};
+
+use super::applier::CommandContext;
+use super::preconditions;
+use super::preconditions::{DeletionBatch, OrphanGuards};
+use super::prescan::{DeletionMatches, PrescanDelta};
+use crate::{
+    DeleteStep, DeleteTuples, FeatureLevel, Outcome, PrescannedChange, Refusal, RemoveExpired, TupleChange,
+    WriteSchema, WriteTuples,
+};
+
+/// The state right before the entry that is being applied; correct only for the first entry of a segment.
+fn before<S: StateStore>(store: &S, id: StoreId) -> Result<Arc<dyn ReadView>, StoreError> {
+    store.view(id, store.applied())
+}
+
+/// Changes tuples one by one.
+pub(super) fn write<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    write: &WriteTuples,
+    since: Option<&PrescanDelta<'_>>,
+) -> Result<Outcome, StoreError> {
+    if let Some(refusal) = preconditions::schema(batch, write.store, Some(write.schema_revision))? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let keys = write.updates.iter().map(|update| &update.tuple.key);
+    if let Some(refusal) = stamp.sources.refuse(write.store, keys) {
+        return Ok(Outcome::Refused(refusal));
+    }
+    if !write.preconditions.is_empty() {
+        let view = before(store, write.store)?;
+        if let Some(refusal) = preconditions::preconditions(&*view, &write.preconditions, stamp.now, since)? {
+            return Ok(Outcome::Refused(refusal));
+        }
+    }
+    if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, stamp)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let (mut changed, mut told) = (Vec::with_capacity(write.updates.len()), DeleteEvents::at(stamp.level));
+    if write.replaces_values() {
+        let view = before(store, write.store)?;
+        let tuples = view.tuples();
+        for update in write.updates.iter().filter(|update| update.kind.replaces()) {
+            for other in other_values(&*tuples, &update.tuple.key)? {
+                changed.extend(apply_update(batch, write.store, stamp, &other, &mut told)?);
+            }
+        }
+    }
+    for update in &write.updates {
+        changed.extend(apply_update(batch, write.store, stamp, update, &mut told)?);
+    }
+    record_change(batch, write.store, stamp, changed, &write.metadata_json)?;
+    Ok(Outcome::Done)
+}
+
+/// The deletions of what stands beside `key` under its resource and relation.
+pub(super) fn other_values(tuples: &dyn TupleReader, key: &TupleKey) -> Result<Vec<TupleUpdate>, StoreError> {
+    let filter = TupleFilter {
+        resource_type: Some(key.resource.object_type.clone()),
+        resource_id: Some(key.resource.object_id.clone()),
+        relation: Some(key.relation.clone()),
+        ..TupleFilter::default()
+    };
+    let mut others = Vec::new();
+    tuples.scan(&filter, None, &mut |row| {
+        others.extend((row.tuple.key != *key).then_some(TupleUpdate { kind: UpdateKind::Delete, tuple: row.tuple }));
+        ControlFlow::Continue(())
+    })?;
+    Ok(others)
+}
+
+/// Applies an update, and returns what to report to watchers; nothing if it changed nothing.
+fn apply_update<B: StateBatch>(
+    batch: &mut B,
+    store: StoreId,
+    stamp @ CommandContext { at, .. }: CommandContext<'_>,
+    update: &TupleUpdate,
+    told: &mut DeleteEvents,
+) -> Result<Option<TupleUpdate>, StoreError> {
+    let current = batch.lookup(store, &update.tuple.key)?;
+    match update.kind {
+        UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
+            if current.as_ref() == Some(&update.tuple.qualifiers) {
+                return Ok(None);
+            }
+            batch.put_at_time(store, at, &update.tuple, stamp.tuple_time())?;
+            Ok(Some(TupleUpdate { kind: update.kind.unmarked(), tuple: update.tuple.clone() }))
+        }
+        UpdateKind::Delete => {
+            let Some(current) = current else { return Ok(None) };
+            batch.delete(store, at, &update.tuple.key)?;
+            Ok(Some(told.deletion(update.tuple.key.clone(), current, &update.tuple.qualifiers)))
+        }
+    }
+}
+
+/// Removes the tuples that match a filter.
+pub(super) fn delete<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    delete: &DeleteTuples,
+    since: Option<&PrescanDelta<'_>>,
+) -> Result<Outcome, StoreError> {
+    let view = before(store, delete.store)?;
+    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, stamp.now, since)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let known = match since.filter(|_| !delete.allow_partial) {
+        Some(since) => since.removed(&*view, &delete.filter, None)?,
+        None => None,
+    };
+    let taken = match known {
+        Some(DeletionMatches { tuples, end }) => {
+            let is_over = |tuple: &Tuple| tuple.qualifiers.expired(stamp.now);
+            let (expired, mut tuples): (Vec<_>, Vec<_>) = tuples.into_iter().partition(is_over);
+            let count = tuples.len() as u64;
+            if count <= delete.limit && end.is_some() {
+                return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+            }
+            tuples.extend(expired);
+            (count <= delete.limit).then_some(DeletionBatch { tuples, count, partial: false })
+        }
+        None if stamp.level < FeatureLevel::EXPIRATION => preconditions::deletions(&*view, delete, stamp.now)?,
+        None => preconditions::deletions_of_the_living(&*view, delete, stamp.now)?,
+    };
+    let Some(DeletionBatch { tuples, count, partial }) = taken else {
+        return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
+    };
+    if let Some(refusal) = remove(batch, stamp, delete, tuples)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    Ok(Outcome::Deleted { count, partial })
+}
+
+/// Removes some of the tuples that match a filter.
+pub(super) fn delete_step<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    step: &DeleteStep,
+    since: Option<&PrescanDelta<'_>>,
+) -> Result<Outcome, StoreError> {
+    let delete = &step.delete;
+    let view = before(store, delete.store)?;
+    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, stamp.now, since)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let known = match since {
+        Some(since) => since.removed(&*view, &delete.filter, step.after.as_ref())?,
+        None => None,
+    };
+    let (DeletionBatch { tuples, count, .. }, last) = preconditions::step(&*view, step, stamp.now, known)?;
+    if let Some(refusal) = remove(batch, stamp, delete, tuples)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    Ok(match last {
+        Some(last) => Outcome::DeletedThrough { count, last },
+        None => Outcome::Deleted { count, partial: false },
+    })
+}
+
+/// Applies a change, using the known matches of its wide filters.
+pub(super) fn judged<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp: CommandContext<'_>,
+    judged: &PrescannedChange,
+) -> Result<Outcome, StoreError> {
+    let view = before(store, judged.change.store())?;
+    let Some(since) = PrescanDelta::read(store, &*view, judged, stamp.level)? else {
+        return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+    };
+    match &judged.change {
+        TupleChange::Write(change) => write(store, batch, stamp, change, Some(&since)),
+        TupleChange::Delete(change) => delete(store, batch, stamp, change, Some(&since)),
+        TupleChange::DeleteStep(change) => delete_step(store, batch, stamp, change, Some(&since)),
+    }
+}
+
+/// Removes all of the tuples, or none if a source owns one of them.
+fn remove<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    delete: &DeleteTuples,
+    tuples: Vec<Tuple>,
+) -> Result<Option<Refusal>, StoreError> {
+    if let Some(refusal) = stamp.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
+        return Ok(Some(refusal));
+    }
+    let (mut updates, mut told) = (Vec::with_capacity(tuples.len()), DeleteEvents::at(stamp.level));
+    for tuple in tuples {
+        batch.delete(delete.store, stamp.at, &tuple.key)?;
+        updates.push(told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
+    }
+    record_change(batch, delete.store, stamp, updates, &delete.metadata_json)?;
+    Ok(None)
+}
+
+/// Removes the tuples that still exist and had expired by the given time.
+pub(super) fn remove_expired<B: StateBatch>(
+    batch: &mut B,
+    stamp: CommandContext<'_>,
+    remove: &RemoveExpired,
+) -> Result<Outcome, StoreError> {
+    let (mut updates, mut told) = (Vec::with_capacity(remove.keys.len()), DeleteEvents::at(stamp.level));
+    let is_over = |it: &Qualifiers| it.expired(remove.until) || Mutant::RemoveReplaced.is_on();
+    for key in &remove.keys {
+        let Some(qualifiers) = batch.lookup(remove.store, key)?.filter(is_over) else { continue };
+        batch.delete(remove.store, stamp.at, key)?;
+        updates.push(told.deletion(key.clone(), qualifiers, &Qualifiers::default()));
+    }
+    let count = updates.len() as u64;
+    if Mutant::RemoveUntold.is_on() {
+        updates.clear();
+    }
+    if Mutant::RemoveToldTwice.is_on() {
+        updates.extend_from_within(..);
+    }
+    record_change(batch, remove.store, stamp, updates, "")?;
+    Ok(Outcome::Deleted { count, partial: false })
+}
+
+/// Replaces the schema.
+pub(super) fn write_schema<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    stamp @ CommandContext { at, now, level, .. }: CommandContext<'_>,
+    write: &WriteSchema,
+) -> Result<Outcome, StoreError> {
+    if let Some(refusal) = preconditions::schema(batch, write.store, write.replaces)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    // Proposers see a rollout and do not get here, unless it begins in the meantime; and that changes what the schema
+    // was judged against.
+    if let Some(rollout) = batch.releases(write.store)?.and_then(|releases| releases.rollout) {
+        return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));
+    }
+    if !write.orphan_guards.is_empty() {
+        let view = before(store, write.store)?;
+        if let Some(refusal) = preconditions::orphans(store, &*view, &OrphanGuards::of(write), (now, level))? {
+            return Ok(Outcome::Refused(refusal));
+        }
+    }
+    batch.put_schema(write.store, at, &write.text)?;
+    stamp.date_schema(batch, write.store)?;
+    batch.put_change(write.store, at, &stamp.schema_change(String::new()))?;
+    Ok(Outcome::Done)
+}
+
+fn record_change<B: StateBatch>(
+    batch: &mut B,
+    store: StoreId,
+    stamp: CommandContext<'_>,
+    updates: Vec<TupleUpdate>,
+    metadata_json: &str,
+) -> Result<(), StoreError> {
+    if updates.is_empty() {
+        return Ok(());
+    }
+    batch.put_change(store, stamp.at, &stamp.change(updates, metadata_json.to_owned()))
+}
+
+// How deletions are reported to watchers: from [`FeatureLevel::EXPIRATION`] on, with the qualifiers of the tuple.
+
+/// The reported deletions of one entry.
+///
+/// Watchers get an entry in one message, which cannot hold a hundred thousand caveats with their contexts. So once the
+/// texts of an entry reach the limit of an import, the remaining deletions are reported without their caveats.
+pub(super) struct DeleteEvents {
+    whole: bool,
+    bytes: usize,
+}
+
+impl DeleteEvents {
+    /// Starts the report of an entry, for a state of this level.
+    pub(super) fn at(level: FeatureLevel) -> Self {
+        Self { whole: level >= FeatureLevel::EXPIRATION, bytes: 0 }
+    }
+
+    /// Reports the deletion of `key`, which had `qualifiers`. `asked` holds the qualifiers in the request, which are
+    /// reported instead below [`FeatureLevel::EXPIRATION`].
+    pub(super) fn deletion(&mut self, key: TupleKey, qualifiers: Qualifiers, asked: &Qualifiers) -> TupleUpdate {
+        let mut tuple = Tuple { key, qualifiers };
+        if self.whole {
+            self.bytes += tuple.text_bytes();
+            if self.bytes > limits::IMPORT_ENTRY_BYTES {
+                tuple.qualifiers.caveat = None;
+            }
+        } else {
+            tuple.qualifiers = asked.clone();
+        }
+        TupleUpdate { kind: UpdateKind::Delete, tuple }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{CaveatUse, ObjectRef, RelationName, SubjectRef, TimestampMs};
+
+    use super::*;
+
+    fn deletion(told: &mut DeleteEvents, context_bytes: usize) -> Qualifiers {
+        let key = TupleKey {
+            resource: ObjectRef::new("document", "plan").unwrap(),
+            relation: RelationName::new("viewer").unwrap(),
+            subject: SubjectRef::new("user", "tom", "").unwrap(),
+        };
+        let caveat = CaveatUse { name: "on_call".into(), context_json: "x".repeat(context_bytes) };
+        let qualifiers = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(7)) };
+        told.deletion(key, qualifiers, &Qualifiers::default()).tuple.qualifiers
+    }
+
+    #[test]
+    fn a_deletion_is_told_whole_as_long_as_a_message_can_hold_it() {
+        let mut told = DeleteEvents::at(FeatureLevel::EXPIRATION);
+        for (context_bytes, has_caveat) in [(10, true), (limits::IMPORT_ENTRY_BYTES / 2, true), (10, true)] {
+            assert_eq!(deletion(&mut told, context_bytes).caveat.is_some(), has_caveat);
+        }
+        let cut = deletion(&mut told, limits::IMPORT_ENTRY_BYTES / 2);
+        assert_eq!(cut, Qualifiers { caveat: None, expires_at: Some(TimestampMs(7)) });
+        assert_eq!(deletion(&mut DeleteEvents::at(FeatureLevel::LOCALITIES), 10), Qualifiers::default());
+    }
+}

@@ -1,0 +1,87 @@
+//! Commands that concern the history of a store: one that names its author, and one that takes a write back.
+
+use std::cell::Cell;
+
+use quorate_core::model::{Author, Revision};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{CommandBody, Outcome, Proposal, WriteRefusal, WriteTuples};
+
+/// A change, and who asked for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthoredChange {
+    /// Who asked for it, and why.
+    pub author: Author,
+    /// The change, which names no author itself.
+    #[serde(deserialize_with = "unnested")]
+    pub change: Box<CommandBody>,
+}
+
+/// Refuses an authored change within another: damaged bytes could nest them until the stack ends.
+fn unnested<'de, D: Deserializer<'de>>(from: D) -> Result<Box<CommandBody>, D::Error> {
+    thread_local! {
+        static IS_WITHIN: Cell<bool> = const { Cell::new(false) };
+    }
+    if IS_WITHIN.replace(true) {
+        return Err(D::Error::custom("a change has two authors"));
+    }
+    let change = Box::deserialize(from);
+    IS_WITHIN.set(false);
+    change
+}
+
+impl CommandBody {
+    /// The change itself, without its author.
+    #[must_use]
+    pub fn change(&self) -> &Self {
+        if let Self::Authored(authored) = self { &authored.change } else { self }
+    }
+
+    /// Who asked for the change, if the command says so.
+    #[must_use]
+    pub fn author(&self) -> Option<&Author> {
+        if let Self::Authored(authored) = self { Some(&authored.author) } else { None }
+    }
+}
+
+/// Changes to tuples that take back those of an earlier write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoTuples {
+    /// The earlier write.
+    pub of: Revision,
+    /// The state in which the changes were chosen. Apply refuses if one of the tuples has changed since.
+    pub planned_at: Revision,
+    /// The changes.
+    pub write: WriteTuples,
+}
+
+impl From<UndoTuples> for CommandBody {
+    fn from(undo: UndoTuples) -> Self {
+        Self::UndoTuples(undo)
+    }
+}
+
+impl Proposal for UndoTuples {
+    type Effect = ();
+    type Refusal = WriteRefusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<(), WriteRefusal>> {
+        WriteTuples::read(outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+
+    #[test]
+    fn a_change_has_one_author() {
+        let authored =
+            |change| CommandBody::Authored(AuthoredChange { author: Author::default(), change: Box::new(change) });
+        let once = authored(CommandBody::AdvanceWatermark { oldest: Revision::new(7) });
+        assert!(codec::decode::<CommandBody>(&codec::encode(&authored(once.clone()))).is_err());
+        assert_eq!(codec::decode(&codec::encode(&once)), Ok(once));
+    }
+}

@@ -1,0 +1,125 @@
+//! Changes with wide filters, such as all tuples of a type. The proposer has already searched for the matches, on a
+//! state of its own: so apply, which delays everything else, checks only those matches and the writes since.
+
+use quorate_core::model::{Precondition, Revision, StoreId, TupleFilter, TupleKey};
+use serde::{Deserialize, Serialize};
+
+use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, KeyedRequest, Outcome, Proposal, WriteTuples};
+
+/// A change, and the matches of its wide filters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrescannedChange {
+    /// The change.
+    pub change: TupleChange,
+    /// The matches.
+    pub found: PrescanResult,
+}
+
+/// A change to tuples that depends on others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TupleChange {
+    /// Change tuples one by one.
+    Write(WriteTuples),
+    /// Remove the tuples that match a filter.
+    Delete(DeleteTuples),
+    /// Remove some of the tuples that match a filter.
+    DeleteStep(DeleteStep),
+}
+
+/// The matches of wide filters in one state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrescanResult {
+    /// The revision of the state.
+    pub at: Revision,
+    /// For each precondition in order, matching tuples that had not expired; `None` if apply searches by itself.
+    pub conditions: Vec<Option<FilterMatches>>,
+    /// The tuples to remove, including expired ones; `None` if apply searches by itself.
+    pub removed: Option<FilterMatches>,
+}
+
+/// The tuples that match a filter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilterMatches {
+    /// The first matches, in the scan order of the filter.
+    pub keys: Vec<TupleKey>,
+    /// Whether these are all matches.
+    pub all: bool,
+}
+
+impl TupleChange {
+    /// The store to change.
+    #[must_use]
+    pub fn store(&self) -> StoreId {
+        match self {
+            Self::Write(write) => write.store,
+            Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => delete.store,
+        }
+    }
+
+    pub(crate) fn request(&self) -> Option<&KeyedRequest> {
+        match self {
+            Self::Write(write) => write.request.as_ref(),
+            Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => delete.request.as_ref(),
+        }
+    }
+
+    /// The preconditions of the change.
+    #[must_use]
+    pub fn preconditions(&self) -> &[Precondition] {
+        match self {
+            Self::Write(write) => &write.preconditions,
+            Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => &delete.preconditions,
+        }
+    }
+
+    /// The filter of the tuples to remove, if there is one.
+    #[must_use]
+    pub fn removed(&self) -> Option<&TupleFilter> {
+        match self {
+            Self::Write(_) => None,
+            Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => Some(&delete.filter),
+        }
+    }
+}
+
+impl From<WriteTuples> for TupleChange {
+    fn from(write: WriteTuples) -> Self {
+        Self::Write(write)
+    }
+}
+
+impl From<Deletion> for TupleChange {
+    fn from(deletion: Deletion) -> Self {
+        match deletion {
+            Deletion::Whole(delete) => Self::Delete(delete),
+            Deletion::Step(step) => Self::DeleteStep(step),
+        }
+    }
+}
+
+/// A change to propose, with the matches of its wide filters, if it has any.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Prescanned<P> {
+    /// The change.
+    pub change: P,
+    /// The matches.
+    pub found: Option<PrescanResult>,
+}
+
+impl<P: Into<CommandBody> + Into<TupleChange>> From<Prescanned<P>> for CommandBody {
+    fn from(Prescanned { change, found }: Prescanned<P>) -> Self {
+        match found {
+            None => change.into(),
+            Some(found) => Self::JudgedChange(PrescannedChange { change: change.into(), found }),
+        }
+    }
+}
+
+impl<P: Proposal + Into<TupleChange>> Proposal for Prescanned<P> {
+    type Effect = P::Effect;
+    type Refusal = P::Refusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<P::Effect, P::Refusal>> {
+        P::read(outcome)
+    }
+}

@@ -1,0 +1,211 @@
+//! Changes to the schema versions that a store has beside the active one: which are kept, which clients may name, and
+//! which clients get which.
+
+use quorate_core::model::{
+    Language, Revision, RolloutBy, RolloutShare, SchemaVersionId, StoreId, TimestampMs, TupleFilter, TupleKey,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{CommandBody, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
+
+/// A change to the versions of a store's schema.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeReleases {
+    /// The store to change.
+    pub store: StoreId,
+    /// The change.
+    pub change: ReleaseChange,
+}
+
+/// A change to one version. Variants are appended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReleaseChange {
+    /// Keep a schema without activating it.
+    Keep {
+        /// The text of the schema.
+        text: String,
+    },
+    /// Let clients name a version.
+    Release {
+        /// The version.
+        version: SchemaVersionId,
+        /// Its text, if it is not kept yet.
+        text: Option<String>,
+    },
+    /// Stop letting clients name a version, and stop keeping it.
+    Retire {
+        /// The version.
+        version: SchemaVersionId,
+    },
+    /// Begin to roll out a version.
+    StartRollout(StartRollout),
+    /// Change the share that the version judges.
+    StepRollout {
+        /// The version that is being rolled out.
+        version: SchemaVersionId,
+        /// The share that it judges from now on.
+        share: RolloutShare,
+    },
+    /// Activate the version for everything.
+    FinishRollout {
+        /// The version that is being rolled out.
+        version: SchemaVersionId,
+    },
+    /// End the rollout and leave the active schema as it is. Everything written since is valid under it, too.
+    StopRollout {
+        /// The version that is being rolled out.
+        version: SchemaVersionId,
+    },
+    /// Keep a schema, by an idempotent request.
+    KeepOnce {
+        /// The text of the schema.
+        text: String,
+        /// The idempotency key of the request.
+        request: KeyedRequest,
+    },
+}
+
+impl ReleaseChange {
+    /// The idempotent request whose only effect this is.
+    pub(crate) fn request(&self) -> Option<&KeyedRequest> {
+        if let Self::KeepOnce { request, .. } = self { Some(request) } else { None }
+    }
+
+    /// The level that the state must have before this may be proposed.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        if let Self::KeepOnce { .. } = self { FeatureLevel::KEYED_MODELS } else { FeatureLevel::SCHEMA_VERSIONS }
+    }
+}
+
+/// The start of a rollout. The version is judged as if it replaced the active schema, so that no check remains when
+/// it does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartRollout {
+    /// The version, which must be kept.
+    pub version: SchemaVersionId,
+    /// How checks are divided between the versions.
+    pub by: RolloutBy,
+    /// The share that it judges.
+    pub share: RolloutShare,
+    /// The schema that validated relationships when this change was judged; apply refuses if that has changed.
+    pub replaces: Option<Revision>,
+    /// See [`WriteSchema`](crate::WriteSchema).
+    pub orphan_guards: Vec<TupleFilter>,
+    /// See [`WriteSchema`](crate::WriteSchema).
+    pub judged_at: Revision,
+    /// See [`WriteSchema`](crate::WriteSchema).
+    pub expired_by: TimestampMs,
+}
+
+/// Why the versions were not changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReleaseRefusal {
+    /// The version is not kept.
+    UnknownVersion,
+    /// The limit on kept versions is reached.
+    TooMany {
+        /// The limit.
+        limit: u64,
+    },
+    /// A version is being rolled out.
+    RolloutUnderWay {
+        /// The version.
+        version: SchemaVersionId,
+    },
+    /// That version is not being rolled out.
+    NoRollout,
+    /// The schema or the data is not what it was judged against. Judge again.
+    Outdated,
+    /// A tuple would be orphaned.
+    WouldOrphan {
+        /// Index into the command's guards.
+        position: u32,
+        /// A tuple that would be orphaned.
+        example: TupleKey,
+    },
+}
+
+impl From<ChangeReleases> for CommandBody {
+    fn from(change: ChangeReleases) -> Self {
+        Self::ChangeReleases(change)
+    }
+}
+
+impl Proposal for ChangeReleases {
+    /// The id of the kept version, if the change keeps one.
+    type Effect = Option<SchemaVersionId>;
+    type Refusal = ReleaseRefusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<Option<SchemaVersionId>, ReleaseRefusal>> {
+        let refusal = match outcome {
+            Outcome::Done => return Some(Ok(None)),
+            Outcome::SchemaKept { version } => return Some(Ok(Some(*version))),
+            Outcome::Refused(Refusal::UnknownVersion) => ReleaseRefusal::UnknownVersion,
+            Outcome::Refused(Refusal::TooManyVersions { limit }) => ReleaseRefusal::TooMany { limit: *limit },
+            Outcome::Refused(Refusal::RolloutUnderWay { version }) => {
+                ReleaseRefusal::RolloutUnderWay { version: *version }
+            }
+            Outcome::Refused(Refusal::NoRollout) => ReleaseRefusal::NoRollout,
+            Outcome::Refused(Refusal::SchemaChanged { .. } | Refusal::JudgementOutdated) => ReleaseRefusal::Outdated,
+            Outcome::Refused(Refusal::WouldOrphan { position, example }) => {
+                ReleaseRefusal::WouldOrphan { position: *position, example: example.clone() }
+            }
+            _ => return None,
+        };
+        Some(Err(refusal))
+    }
+}
+
+// The command that starts and ends a shadow: another schema that a part of a store's checks is tried with, beside the
+// one in force. No answer depends on it.
+
+/// Start or end of a shadow. A store has at most one; a new one replaces the last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetShadow {
+    /// The store whose checks are tried.
+    pub store: StoreId,
+    /// The schema to try; `None` to end the shadow.
+    pub trial: Option<ShadowDefinition>,
+}
+
+/// A schema to try, stored completely: so the trial continues, whatever happens to the version that it was taken from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShadowDefinition {
+    /// Its name, for people: a version, or a file.
+    pub name: String,
+    /// Its language.
+    pub language: Language,
+    /// The schema.
+    pub text: String,
+    /// The part of the checks that are tried.
+    pub share: RolloutShare,
+}
+
+/// Why a shadow is not started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShadowRefusal {
+    /// The limit on shadows, in all stores together, is reached.
+    TooMany {
+        /// The limit.
+        limit: u64,
+    },
+}
+
+impl From<SetShadow> for CommandBody {
+    fn from(set: SetShadow) -> Self {
+        Self::SetShadow(set)
+    }
+}
+
+impl Proposal for SetShadow {
+    type Effect = ();
+    type Refusal = ShadowRefusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<(), ShadowRefusal>> {
+        match outcome {
+            Outcome::Done => Some(Ok(())),
+            Outcome::Refused(Refusal::TooManyShadows { limit }) => Some(Err(ShadowRefusal::TooMany { limit: *limit })),
+            _ => None,
+        }
+    }
+}

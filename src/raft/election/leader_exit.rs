@@ -1,0 +1,135 @@
+//! Starts an election at once when the leader's process has ended: voters need not wait, as they do for a leader that
+//! is only silent.
+//!
+//! A process that ends closes its connections, and its machine refuses new ones. A voter that sees both stops following
+//! that leader, and the voters stand for election in turn. Each first asks whether it would be elected, and voters that
+//! still follow the leader refuse: so a voter that was refused a connection by mistake changes nothing while a majority
+//! reaches the leader.
+//!
+//! Invariant: no guarantee depends on how long a node follows a leader. Reads and writes are confirmed by a majority
+//! each time.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use openraft::raft::TransferLeaderRequest;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_warn;
+
+use crate::leader::LeaderWatch;
+use crate::network::{CallError, Peers};
+use crate::openraft_types::Vote;
+use crate::replica::Replica;
+
+/// Time limit for the leader to answer.
+const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause between two questions to a leader that does not answer, or whose connections end repeatedly.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// The number of questions that follow quickly: the rest of a connection that has just ended may accept them and fail.
+const SOON: u32 = 5;
+/// The pause between quick questions.
+const SOON_PAUSE: Duration = Duration::from_millis(2);
+/// The number of attempts of a voter in its turn: the others may notice a little later that the leader is gone.
+const ATTEMPTS: u32 = 4;
+/// Pause between two attempts, in addition to the round-trip time.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// Returns once the process of node `id` at `address` has ended. A question to it opens the connection whose end is the
+/// sign.
+async fn ended(peers: &Peers, id: u64, address: &str) {
+    let (mut soon, mut rested) = (0, monotonic());
+    loop {
+        match peers.ask_status(address, id, LEADER_ANSWER_TIMEOUT).await {
+            Err(CallError::NobodyListens { .. }) => return,
+            Err(_) if soon > 0 => {
+                soon -= 1;
+                tokio::time::sleep(SOON_PAUSE).await;
+            }
+            Err(_) => tokio::time::sleep(ASK_AGAIN).await,
+            Ok(_) => {
+                tokio::time::sleep_until(rested.into()).await;
+                peers.interrupted(address).await;
+                (soon, rested) = (SOON, monotonic() + ASK_AGAIN);
+            }
+        }
+    }
+}
+
+/// The voters that may succeed `leader`, in the order of their turns: those in the home region first, then by id.
+fn line(voters: impl IntoIterator<Item = u64>, leader: u64, is_home: impl Fn(u64) -> bool) -> Vec<u64> {
+    let others: BTreeSet<(bool, u64)> =
+        voters.into_iter().filter(|id| *id != leader).map(|id| (!is_home(id), id)).collect();
+    others.into_iter().map(|(_, id)| id).collect()
+}
+
+impl Replica {
+    /// Checks whether the leader's process has ended, and then starts the succession, for as long as the replica lives.
+    pub(crate) async fn keep_watching_leader(replica: Weak<Self>, mut leader: LeaderWatch) {
+        let mut told = None;
+        loop {
+            let Some((id, address, vote)) = leader.followed() else {
+                if leader.changed().await { continue } else { return }
+            };
+            let Some(peers) = replica.upgrade().map(|now| Arc::clone(now.peers())) else { return };
+            tokio::select! {
+                () = ended(&peers, id, &address.peer) => {}
+                lives = leader.changed() => if lives { continue } else { return },
+            }
+            if told.replace(vote) != Some(vote) {
+                log_warn!(leader = id, address = address.peer, "the leader's process has ended");
+            }
+            let Some(now) = replica.upgrade() else { return };
+            if now.follow_after(id, vote).await.is_none() {
+                return;
+            }
+            drop(now);
+            // From here on openraft's timeouts handle the election, unless the leader is still alive.
+            if tokio::time::timeout(ASK_AGAIN, leader.changed()).await == Ok(false) {
+                return;
+            }
+        }
+    }
+
+    /// Stops following the leader of `vote`, and stands for election when it is this node's turn. `None` if Raft has
+    /// stopped on this node.
+    async fn follow_after(&self, leader: u64, vote: Vote) -> Option<()> {
+        let raft = self.raft();
+        // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms
+        // receipt.
+        let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok()?;
+        let (settings, cannot_lead) = (self.settings(), self.peers().cannot_lead());
+        let able = self.leader().voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));
+        let line = line(able, leader, |id| settings.is_home(id));
+        let Some(place) = line.iter().position(|id| *id == self.node_id()) else { return Some(()) };
+        if self.too_far().is_some_and(|found| found.fatal) {
+            return Some(());
+        }
+        let round_trips = self.peers().round_trips();
+        let slowest = line.iter().filter_map(|id| round_trips.get(id)).max().copied().unwrap_or_default();
+        let pause = ATTEMPT_PAUSE + slowest;
+        let place = u32::try_from(place).expect("there are few voters");
+        tokio::time::sleep(pause * ATTEMPTS * place).await;
+        for _ in 0..ATTEMPTS {
+            // Once this node has voted for another one, or is a candidate itself, another attempt would only interfere.
+            if raft.with_raft_state(move |state| *state.vote_ref() != vote).await.ok()? {
+                break;
+            }
+            raft.trigger().elect(true).await.ok()?;
+            tokio::time::sleep(pause).await;
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everybody_has_one_turn_and_those_at_home_come_first() {
+        assert_eq!(line([3, 1, 2, 4, 2], 1, |_| true), [2, 3, 4], "two sets of voters may share some");
+        assert_eq!(line([1, 2, 3, 4], 3, |id| id > 2), [4, 1, 2]);
+        assert!(line([1], 1, |_| true).is_empty());
+    }
+}

@@ -1,0 +1,269 @@
+//! The points that are connected to this node, or were a moment ago, and the state by which each of them decides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_core::enforcement::DeliveryState;
+use quorate_core::model::{Error, Revision, StoreId};
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::METRICS;
+use tokio::sync::watch;
+
+use super::EnforcementPoints;
+use super::leases::{Confirmations, Renewal, RenewalResult};
+
+/// Time limit for points to confirm an index, before the leader is informed of those that did.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The last revision for whose enforcement a write waits, by store.
+pub type AwaitedRevisions = BTreeMap<StoreId, Revision>;
+
+/// The points of this node.
+pub(super) struct LocalPoints {
+    points: Mutex<BTreeMap<u64, LocalPoint>>,
+    /// Notified whenever a point decides by a later state, connects or disconnects.
+    changed: watch::Sender<u64>,
+    awaited: watch::Sender<Arc<AwaitedRevisions>>,
+}
+
+/// The record of what one connection has sent to a point and what the point has confirmed, shared by the tasks that
+/// send, receive and look it up.
+pub type SharedDeliveryState = Arc<Mutex<DeliveryState>>;
+
+#[derive(Debug, Clone)]
+struct LocalPoint {
+    store: StoreId,
+    account: SharedDeliveryState,
+    /// Whether it decides only by the updates in its scope: then it need not confirm changes outside of it.
+    keeps_to_scope: bool,
+    /// The connection whose messages count: the last one.
+    connection: u64,
+    /// Whether that connection has ended.
+    is_gone: bool,
+}
+
+impl LocalPoint {
+    /// The index of the state by which it decides.
+    fn decides_by(&self) -> u64 {
+        let told = self.account.lock();
+        if self.keeps_to_scope { told.decides_by() } else { told.confirmed() }
+    }
+}
+
+impl Default for LocalPoints {
+    fn default() -> Self {
+        Self { points: Mutex::default(), changed: watch::Sender::new(0), awaited: watch::Sender::new(Arc::default()) }
+    }
+}
+
+impl LocalPoints {
+    pub(super) fn awaited(&self) -> watch::Receiver<Arc<AwaitedRevisions>> {
+        self.awaited.subscribe()
+    }
+
+    /// Informs the points of the revisions that writes wait for. Returns their confirmations as soon as all have
+    /// confirmed, or after a time limit.
+    pub(super) async fn ask(&self, awaited: &[(StoreId, Revision)]) -> Confirmations {
+        let mut changed = self.changed.subscribe();
+        self.awaited.send_if_modified(|known| {
+            let is_new = |(store, at): &&(StoreId, Revision)| known.get(store).is_none_or(|known| known < at);
+            let new: Vec<(StoreId, Revision)> = awaited.iter().filter(is_new).copied().collect();
+            if !new.is_empty() {
+                Arc::make_mut(known).extend(new);
+            }
+            // No notification: whoever still has to read this entry for a point looks here afterwards.
+            false
+        });
+        if self.has_unasked(awaited) {
+            self.awaited.send_modify(|_| {});
+        }
+        let until = monotonic() + CONFIRMATION_TIMEOUT;
+        let mut behind = self.behind(awaited);
+        let all = async {
+            // Each point is checked until it has caught up, and not again whenever another one confirms something.
+            while !behind.is_empty() && changed.changed().await.is_ok() {
+                while behind.last().is_some_and(|(point, at)| point.decides_by() >= *at) {
+                    behind.pop();
+                }
+            }
+        };
+        // After the time limit, the confirmations say that they are incomplete.
+        let _ = tokio::time::timeout_at(until.into(), all).await;
+        self.confirmations(awaited)
+    }
+
+    /// Whether an awaited entry was read for a point that was not asked to confirm it.
+    fn has_unasked(&self, awaited: &[(StoreId, Revision)]) -> bool {
+        let points = self.points.lock();
+        awaited.iter().any(|(store, at)| {
+            let mut here = points.values().filter(|known| known.store == *store && !known.is_gone);
+            here.any(|known| known.account.lock().is_unasked(at.index()))
+        })
+    }
+
+    /// The points that still have to confirm more, each with the required index.
+    fn behind(&self, awaited: &[(StoreId, Revision)]) -> Vec<(LocalPoint, u64)> {
+        let (points, mut behind) = (self.points.lock(), Vec::new());
+        for (store, at) in awaited {
+            let here = points.values().filter(|known| known.store == *store && !known.is_gone);
+            behind.extend(here.filter(|known| known.decides_by() < at.index()).map(|it| (it.clone(), at.index())));
+        }
+        behind
+    }
+
+    fn confirmations(&self, awaited: &[(StoreId, Revision)]) -> Confirmations {
+        let points = self.points.lock();
+        let mut found = Confirmations { points: Vec::new(), complete: true };
+        for (store, at) in awaited {
+            for (instance, known) in points.iter().filter(|(_, known)| known.store == *store) {
+                let decides_by = known.decides_by();
+                found.complete &= known.is_gone || decides_by >= at.index();
+                found.points.push((*instance, decides_by));
+            }
+        }
+        found
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, LocalPoint>)) {
+        let mut points = self.points.lock();
+        change(&mut points);
+        let connected = points.values().filter(|known| !known.is_gone).count();
+        METRICS.points.connected.set(i64::try_from(connected).unwrap_or(i64::MAX));
+        drop(points);
+        self.moved();
+    }
+
+    /// Notifies that a point decides by a later state.
+    fn moved(&self) {
+        self.changed.send_modify(|count| *count += 1);
+    }
+}
+
+/// A registered point that is connected to this node.
+pub struct PointConnection {
+    points: Arc<EnforcementPoints>,
+    store: StoreId,
+    instance: u64,
+    registered_at: Revision,
+    account: SharedDeliveryState,
+    connection: u64,
+}
+
+impl PointConnection {
+    /// Connects a point, which the entry `registered_at` has registered: from now on its messages to this node count.
+    /// With `keeps_to_scope`, the point decides by the latest state that differs in nothing from the updates that it
+    /// was sent and has confirmed.
+    pub fn new(
+        points: Arc<EnforcementPoints>,
+        store: StoreId,
+        (instance, registered_at): (u64, Revision),
+        (account, keeps_to_scope): (SharedDeliveryState, bool),
+    ) -> Self {
+        let connection = rand::random();
+        points.here.change(|known| {
+            // Confirmations over an earlier connection still count.
+            let confirmed = known.get(&instance).map_or(0, |known| known.account.lock().confirmed());
+            account.lock().confirm(confirmed);
+            let account = Arc::clone(&account);
+            known.insert(instance, LocalPoint { store, account, keeps_to_scope, connection, is_gone: false });
+        });
+        Self { points, store, instance, registered_at, account, connection }
+    }
+
+    /// Records that the point no longer answers from any state before `index`.
+    pub fn confirm(&self, index: u64) {
+        let index = self.at_most(index);
+        let mut told = self.account.lock();
+        // Each renewal repeats what was confirmed before.
+        let is_more = index > told.confirmed();
+        told.confirm(index);
+        drop(told);
+        if is_more {
+            self.points.here.moved();
+        }
+    }
+
+    /// Notifies that the point's account has advanced.
+    pub fn moved(&self) {
+        self.points.here.moved();
+    }
+
+    /// Asks the leader for a lease.
+    pub async fn renew(&self, confirmed: u64) -> RenewalResult {
+        self.confirm(confirmed);
+        let (instance, registered_at) = (self.instance, self.registered_at);
+        self.points.renew(Renewal { instance, registered_at, confirmed: self.at_most(confirmed) }).await
+    }
+
+    /// Removes the point, which allows nothing any more.
+    pub async fn leave(&self, deadline: Instant) -> Result<(), Error> {
+        self.points.forget(self.store, (self.instance, self.registered_at), deadline).await
+    }
+
+    /// Records that the connection has ended. The point's confirmations still count until this value is dropped.
+    /// Returns whether more can still become known of the point.
+    pub fn gone(&self) -> bool {
+        let mut may_say_more = false;
+        self.points.here.change(|known| {
+            if let Some(known) = known.get_mut(&self.instance).filter(|known| known.connection == self.connection) {
+                known.is_gone = true;
+                may_say_more = known.keeps_to_scope;
+            }
+        });
+        may_say_more
+    }
+
+    /// Whether this connection still speaks for the point: it is registered, and has not connected again.
+    #[must_use]
+    pub fn counts(&self) -> bool {
+        let is_last = |known: &LocalPoint| known.connection == self.connection;
+        self.points.table().is_registered(self.instance, self.registered_at)
+            && self.points.here.points.lock().get(&self.instance).is_some_and(is_last)
+    }
+
+    /// Limits a confirmed index to what this node has applied. No point can have a later state, and a point that claims
+    /// one would seem to decide by future writes.
+    fn at_most(&self, index: u64) -> u64 {
+        index.min(self.points.applied().index())
+    }
+}
+
+impl Drop for PointConnection {
+    fn drop(&mut self) {
+        self.points.here.change(|known| {
+            if known.get(&self.instance).is_some_and(|known| known.connection == self.connection) {
+                known.remove(&self.instance);
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_question_wakes_only_who_has_read_the_entry_and_did_not_pass_the_question_on() {
+        let (here, store, at) = (LocalPoints::default(), StoreId::new(3), Revision::new(7));
+        let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(5)));
+        let known =
+            LocalPoint { store, account: Arc::clone(&account), keeps_to_scope: true, connection: 1, is_gone: false };
+        here.points.lock().insert(1, known);
+        let mut awaited = here.awaited();
+        let mut ask = async || {
+            let complete = here.ask(&[(store, at)]).await.complete;
+            let is_woken = awaited.has_changed().expect("the sender is there");
+            assert_eq!(awaited.borrow_and_update().get(&store), Some(&at), "whoever looks finds it");
+            (is_woken, complete)
+        };
+        assert_eq!(ask().await, (false, false), "it looks when it has read the entry");
+        account.lock().read(7);
+        assert_eq!(ask().await, (true, false));
+        account.lock().ask(7);
+        assert_eq!(ask().await, (false, false), "the point was asked");
+        account.lock().confirm(7);
+        assert_eq!(ask().await, (false, true));
+    }
+}

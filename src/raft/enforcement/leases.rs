@@ -1,0 +1,480 @@
+//! The leader's part: it grants leases, and tracks which points a write still waits for.
+//!
+//! Invariant: decisions about silent points take effect through a log entry that is valid in this term only. So a
+//! deposed leader that does not know it yet fences no point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use quorate_core::enforcement::{LeaseTable, PointReadiness, PointRegistration};
+use quorate_core::model::{Revision, StoreId};
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_warn;
+use quorate_runtime::telemetry::METRICS;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{ChangePoints, EnforcementPoints, PointChange};
+use crate::apply::PointTable;
+use crate::network::{MessageKind, Rejection, Rpc};
+use crate::{Propose as _, ProposeError, codec, read_index};
+
+/// Time limit for applying what a majority has confirmed.
+const APPLY: Duration = Duration::from_secs(1);
+/// Time limit for fencing a point.
+const GIVE_UP: Duration = Duration::from_secs(2);
+/// The interval between two questions to a node that has nothing new to report.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// The number of concurrent questions to one node.
+const QUESTIONS: usize = 8;
+/// Time limit for a node to report what its points confirm.
+const ANSWER: Duration = Duration::from_millis(500);
+/// Points that were silent for this long are fenced even if no write waits for them, since each occupies a slot.
+const FORGOTTEN: Duration = Duration::from_secs(60);
+
+/// The points as the leader of a term knows them.
+#[derive(Default)]
+pub(super) struct LeaderLeases {
+    leases: LeaseTable,
+    /// The table that the lease table was last updated from.
+    table: Arc<PointTable>,
+    /// The revisions that writes wait for, each with the number of those writes.
+    awaited: BTreeMap<(StoreId, Revision), usize>,
+    /// The members that are being asked what their points confirm.
+    asked: BTreeSet<u64>,
+    /// The member that each point is connected to.
+    places: BTreeMap<u64, u64>,
+}
+
+impl LeaderLeases {
+    /// The last revision that a write waits for, by store.
+    fn wanted(&self) -> Vec<(StoreId, Revision)> {
+        let last: BTreeMap<StoreId, Revision> = self.awaited.keys().copied().collect();
+        last.into_iter().collect()
+    }
+}
+
+impl EnforcementPoints {
+    /// Answers a question from another node, or from this one.
+    pub(crate) async fn answer(self: &Arc<Self>, from: u64, asked: PointRequest) -> Vec<u8> {
+        match asked {
+            PointRequest::Renew(renewals) => codec::encode(&self.grant(from, &renewals).await),
+            PointRequest::Await { store, at, patience } => {
+                codec::encode(&self.missing_after(store, at, patience).await)
+            }
+            PointRequest::Confirm(awaited) => codec::encode(&self.here.ask(&awaited).await),
+            PointRequest::Survey(store) => codec::encode(&self.known(store)),
+            PointRequest::End { store, instance } => codec::encode(&self.end(store, instance).await),
+            PointRequest::Applied { at, patience } => {
+                codec::encode(&self.has_applied(at, monotonic() + patience).await)
+            }
+        }
+    }
+
+    /// Runs `with` on the lease table of this term; refuses if this node does not lead.
+    fn as_leader<T>(&self, with: impl FnOnce(&mut LeaderLeases, Duration) -> T) -> Result<T, Rejection> {
+        // Read under the lock, so that the lease table never goes back to an older table.
+        let mut judge = self.judge.lock();
+        let term = self.leader.leads_in().ok_or(Rejection::NotLeader { leader: self.leader.current() })?;
+        let (table, now) = (self.table(), self.now());
+        if judge.leases.term() != term || !Arc::ptr_eq(&judge.table, &table) {
+            judge.leases.follow(term, table.registered().map(|(point, _)| point), now);
+            judge.places.retain(|instance, _| table.get(*instance).is_some());
+            judge.table = table;
+        }
+        Ok(with(&mut judge, now))
+    }
+
+    async fn grant(&self, from: u64, renewals: &[Renewal]) -> RenewalResults {
+        let (term, arrived) = (self.leader.leads_in(), self.now());
+        let confirmed = read_index::confirm(&self.raft).await;
+        // A point that another leader has fenced is not registered in the state that holds what the majority confirmed.
+        let is_current = match &confirmed {
+            Ok(index) => self.has_applied(*index, monotonic() + APPLY).await,
+            Err(_) => false,
+        };
+        let leases = self.as_leader(|judge, _| {
+            // The state is current only if this node still leads in the same term: otherwise another leader may have
+            // fenced points in between.
+            let asked = Some(arrived).filter(|_| is_current && term == Some(judge.leases.term()));
+            let grant = |renewal: &Renewal| {
+                judge.leases.confirm(renewal.instance, renewal.confirmed);
+                judge.places.insert(renewal.instance, from);
+                let Renewal { instance, registered_at, .. } = *renewal;
+                match judge.leases.grant((instance, registered_at.index()), arrived, asked) {
+                    true => RenewalResult::Granted,
+                    false if asked.is_some() && !judge.table.is_registered(instance, registered_at) => {
+                        RenewalResult::GivenUp
+                    }
+                    false => RenewalResult::NotNow,
+                }
+            };
+            renewals.iter().map(grant).collect()
+        })?;
+        self.confirmed.send_modify(|count| *count += 1);
+        Ok(leases)
+    }
+
+    /// The points that may still allow something without the write at `at`. Returns an empty list as soon as there are
+    /// none, and at the latest after `patience`.
+    async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, patience: Duration) -> MissingPoints {
+        let until = monotonic() + patience;
+        if !self.has_applied(at, until).await {
+            return Err(Rejection::NotConfirmed("the leader has not applied the write yet".into()));
+        }
+        let (mut confirmed, mut table) = (self.confirmed.subscribe(), self.table.clone());
+        let _waiting = AwaitingWrite::begin(self, store, at)?;
+        loop {
+            let awaited = self.as_leader(|judge, now| {
+                let of_store = judge.table.awaited().filter(|(_, point)| point.store == store);
+                let readiness =
+                    |(point, _): (PointRegistration, _)| (point, judge.leases.readiness(point, at.index(), now));
+                let missing = of_store.map(readiness).filter(|(_, readiness)| *readiness != PointReadiness::Decides);
+                missing.collect::<Vec<(PointRegistration, PointReadiness)>>()
+            })?;
+            let left = until.saturating_duration_since(monotonic());
+            if awaited.is_empty() || left.is_zero() {
+                return Ok(awaited.into_iter().map(|(point, _)| point.instance).collect());
+            }
+            let mut next = left;
+            let mut silent = Vec::new();
+            for (point, readiness) in awaited {
+                match readiness {
+                    PointReadiness::MayAllow(longest) => next = next.min(longest),
+                    PointReadiness::Silent => silent.push(self.give_up(store, point)),
+                    PointReadiness::Decides => {}
+                }
+            }
+            if !silent.is_empty() {
+                // All at once: when a network is cut, many points fall silent together.
+                join_all(silent).await.into_iter().collect::<Result<(), Rejection>>()?;
+                continue;
+            }
+            tokio::select! {
+                _ = confirmed.changed() => {}
+                // After the end of the replica, this would return at once, for ever.
+                Ok(()) = table.changed() => {}
+                () = tokio::time::sleep(next) => {}
+            }
+        }
+    }
+
+    /// Fences a silent point by a log entry.
+    async fn give_up(
+        &self,
+        store: StoreId,
+        PointRegistration { instance, at, .. }: PointRegistration,
+    ) -> Result<(), Rejection> {
+        let term = self.as_leader(|judge, _| {
+            judge.leases.give_up((instance, at));
+            judge.leases.term()
+        })?;
+        let change = PointChange::GiveUp { instance, registered_at: Revision::new(at), term };
+        let body = ChangePoints { store, change }.into();
+        match self.proposer.propose(body, monotonic() + GIVE_UP).await {
+            Ok(applied) if applied.outcome.refusal().is_none() => {
+                METRICS.points.given_up.inc();
+                log_warn!(instance, %store, "an enforcement point did not renew its lease and was fenced");
+                // The next access to the table picks up what was applied.
+                let _ = self.has_applied(applied.revision, monotonic() + APPLY).await;
+                Ok(())
+            }
+            // The term has changed, or the outcome is unknown: the current leader judges the point again.
+            Ok(_) | Err(ProposeError::Unknown(_)) => Err(not_given_up()),
+            Err(ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. }) => {
+                self.as_leader(|judge, _| judge.leases.keep((instance, at)))?;
+                Err(not_given_up())
+            }
+        }
+    }
+
+    /// Stops renewing the lease of a point, and fences the point once the lease has ended.
+    async fn end(&self, store: StoreId, instance: u64) -> LeaseRemainder {
+        let readiness = self.as_leader(|judge, now| {
+            let (point, _) = judge.table.registered().find(|(point, _)| point.instance == instance)?;
+            judge.leases.give_up((point.instance, point.at));
+            Some((point, judge.leases.readiness(point, u64::MAX, now)))
+        })?;
+        match readiness {
+            Some((_, PointReadiness::MayAllow(left))) => Ok(left),
+            Some((point, PointReadiness::Silent)) => self.give_up(store, point).await.map(|()| Duration::ZERO),
+            Some((_, PointReadiness::Decides)) | None => Ok(Duration::ZERO),
+        }
+    }
+
+    fn known(&self, store: StoreId) -> PointStates {
+        self.as_leader(|judge, now| {
+            let of_store = judge.table.registered().filter(|(_, point)| point.store == store);
+            let state = |(point, _): (PointRegistration, _)| {
+                let (confirmed, lease_left) = judge.leases.known(point, now);
+                let node = judge.places.get(&point.instance).copied().unwrap_or_default();
+                (point.instance, PointState { confirmed, lease_left, node })
+            };
+            of_store.map(state).collect()
+        })
+    }
+
+    /// Asks a member what its points confirm, as long as any write waits for points. The question for a later write
+    /// does not wait for the answer about an earlier one, which a silent point may delay.
+    async fn keep_asking(self: Arc<Self>, member: u64) {
+        let mut begun = self.begun_waiting.subscribe();
+        let (mut asked, mut answers, mut again) = (Vec::new(), FuturesUnordered::new(), monotonic());
+        loop {
+            let Some(wanted) = self.still_wanted(member) else { return };
+            let is_due = answers.is_empty() && monotonic() >= again;
+            if is_due || wanted != asked && answers.len() < QUESTIONS {
+                answers.push(self.ask_member(member, wanted.clone()));
+                asked = wanted;
+            }
+            tokio::select! {
+                Some(found) = answers.next() => {
+                    // After a complete answer, nothing new is expected until another write waits.
+                    let is_complete = found.as_ref().is_none_or(|found| found.complete);
+                    again = monotonic() + if is_complete { ASK_AGAIN } else { Duration::ZERO };
+                    if let Some(found) = found {
+                        let mut judge = self.judge.lock();
+                        found.points.into_iter().for_each(|(instance, index)| judge.leases.confirm(instance, index));
+                        drop(judge);
+                        self.confirmed.send_modify(|count| *count += 1);
+                    }
+                }
+                _ = begun.changed() => {}
+                () = tokio::time::sleep_until(again.into()), if answers.is_empty() => {}
+            }
+        }
+    }
+
+    /// The last revisions that writes wait for, by store, for the task that asks `member`. `None` if no write waits:
+    /// then the task ends, and the next write starts a new one.
+    fn still_wanted(&self, member: u64) -> Option<Vec<(StoreId, Revision)>> {
+        let mut judge = self.judge.lock();
+        let wanted = judge.wanted();
+        if wanted.is_empty() {
+            judge.asked.remove(&member);
+            return None;
+        }
+        Some(wanted)
+    }
+
+    async fn ask_member(&self, member: u64, wanted: Vec<(StoreId, Revision)>) -> Option<Confirmations> {
+        if member == self.peers.me().node_id {
+            return Some(self.here.ask(&wanted).await);
+        }
+        let (address, payload) = (self.leader.address_of(member)?.peer, codec::encode(&PointRequest::Confirm(wanted)));
+        let reply = self.peers.call(Rpc::Points, &address, member, MessageKind::Points, payload, ANSWER).await.ok()?;
+        codec::decode(&reply).ok()
+    }
+}
+
+fn not_given_up() -> Rejection {
+    Rejection::NotConfirmed("an enforcement point that does not respond could not be fenced".into())
+}
+
+/// A write that waits for points at the leader.
+struct AwaitingWrite<'a> {
+    points: &'a EnforcementPoints,
+    what: (StoreId, Revision),
+}
+
+impl<'a> AwaitingWrite<'a> {
+    fn begin(points: &'a Arc<EnforcementPoints>, store: StoreId, at: Revision) -> Result<Self, Rejection> {
+        let members = points.leader.members();
+        let new: Vec<u64> = points.as_leader(|judge, _| {
+            *judge.awaited.entry((store, at)).or_default() += 1;
+            members.into_iter().filter(|member| judge.asked.insert(*member)).collect()
+        })?;
+        for member in new {
+            tokio::spawn(Arc::clone(points).keep_asking(member));
+        }
+        // Wakes the tasks that already ask members: they have a new revision to ask for.
+        points.begun_waiting.send_modify(|count| *count += 1);
+        Ok(Self { points, what: (store, at) })
+    }
+}
+
+impl Drop for AwaitingWrite<'_> {
+    fn drop(&mut self) {
+        let mut judge = self.points.judge.lock();
+        if let Some(count) = judge.awaited.get_mut(&self.what) {
+            *count -= 1;
+            if *count == 0 {
+                judge.awaited.remove(&self.what);
+            }
+        }
+    }
+}
+
+/// Fences points that were silent for long, while this node leads.
+pub(super) async fn tidy_up(points: Weak<EnforcementPoints>) {
+    loop {
+        tokio::time::sleep(FORGOTTEN / 6).await;
+        let Some(points) = points.upgrade() else { return };
+        let silent = points.as_leader(|judge, now| {
+            let is_silent = |point: PointRegistration| {
+                // A point that continues without the cluster may allow something for longer than its lease.
+                let patience = judge.table.max_staleness(point.instance).unwrap_or_default().max(FORGOTTEN);
+                let before = now.checked_sub(patience);
+                before.is_some_and(|before| judge.leases.readiness(point, u64::MAX, before) == PointReadiness::Silent)
+            };
+            let silent = judge.table.registered().filter(|(point, _)| is_silent(*point));
+            silent.map(|(point, record)| (record.store, point)).collect::<Vec<_>>()
+        });
+        for (store, point) in silent.unwrap_or_default() {
+            if points.give_up(store, point).await.is_err() {
+                break;
+            }
+        }
+    }
+}
+
+// Messages between nodes about enforcement points. Variants are appended.
+
+/// A request from one node to another.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum PointRequest {
+    /// To the leader: grant leases for these points. The answer is [`RenewalResults`].
+    Renew(Vec<Renewal>),
+    /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `patience`,
+    /// is [`MissingPoints`].
+    Await {
+        /// The store of the points.
+        store: StoreId,
+        /// The entry of the write.
+        at: Revision,
+        /// The time limit for the answer.
+        patience: Duration,
+    },
+    /// To any node: report what its points confirm. It informs them of the revisions that writes wait for, and gives
+    /// them a moment to confirm. The answer is [`Confirmations`].
+    Confirm(Vec<(StoreId, Revision)>),
+    /// To the leader: report what it knows of the points of a store. The answer is [`PointStates`].
+    Survey(StoreId),
+    /// To the leader: stop renewing the lease of a point, and fence the point once the lease has ended. The answer is
+    /// [`LeaseRemainder`].
+    End {
+        /// The store of the point.
+        store: StoreId,
+        /// The instance number of the point.
+        instance: u64,
+    },
+    /// To any node, from [`FeatureLevel::SUSPENSIONS`](crate::FeatureLevel::SUSPENSIONS) on: wait until it has
+    /// applied an entry. The answer says whether it has.
+    Applied {
+        /// The entry.
+        at: Revision,
+        /// The time limit for the answer.
+        patience: Duration,
+    },
+}
+
+/// A point's request for a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    /// The instance number of the point.
+    pub(crate) instance: u64,
+    /// The entry that registered it, as far as the point knows.
+    pub(crate) registered_at: Revision,
+    /// The point no longer answers from any state before this index.
+    pub(crate) confirmed: u64,
+}
+
+/// The result of a renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RenewalResult {
+    /// The lease is granted, and counts from when the renewal was sent.
+    Granted,
+    /// The point is no longer registered.
+    GivenUp,
+    /// The lease could not be granted now; a later renewal may succeed.
+    NotNow,
+}
+
+/// One result for each renewal.
+pub(crate) type RenewalResults = Result<Vec<RenewalResult>, Rejection>;
+/// The points that may still allow something without the write.
+pub(crate) type MissingPoints = Result<Vec<u64>, Rejection>;
+/// The remaining time of the lease; zero once the point was fenced.
+pub(crate) type LeaseRemainder = Result<Duration, Rejection>;
+/// What the leader knows of each point.
+pub(crate) type PointStates = Result<Vec<(u64, PointState)>, Rejection>;
+
+/// What the points of one node confirm.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Confirmations {
+    /// Each point with its confirmed index: it no longer answers from any earlier state.
+    pub(crate) points: Vec<(u64, u64)>,
+    /// Whether no further confirmations are expected.
+    pub(crate) complete: bool,
+}
+
+/// What the leader knows of a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PointState {
+    /// The last index that it confirmed.
+    pub confirmed: u64,
+    /// The remaining time of its lease.
+    pub lease_left: Duration,
+    /// The node that it is connected to; 0 if unknown.
+    pub node: u64,
+}
+
+// Forwards lease renewals of the points connected to this node to the leader. Renewals that arrive at about the same
+// time are sent together, so that one read index is enough for all of them.
+
+/// How long a renewal waits for others.
+const GATHER: Duration = Duration::from_millis(50);
+/// Time limit for the leader to grant them. Points ask again each second.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before a leader is asked again that granted nothing, or the one after it.
+const ASK_AGAIN_SOON: Duration = Duration::from_millis(20);
+/// The number of renewals that may wait: there are no more points.
+pub(super) const MOST_WAITING: usize = quorate_core::model::limits::POINTS;
+
+/// A renewal, and the channel for its answer.
+pub(super) type PendingRenewal = (Renewal, oneshot::Sender<RenewalResult>);
+
+impl EnforcementPoints {
+    pub(super) async fn renew(&self, renewal: Renewal) -> RenewalResult {
+        let (answer, answered) = oneshot::channel();
+        if self.renewals.try_send((renewal, answer)).is_err() {
+            return RenewalResult::NotNow;
+        }
+        answered.await.unwrap_or(RenewalResult::NotNow)
+    }
+
+    async fn ask_for_leases(self: &Arc<Self>, together: Vec<PendingRenewal>) {
+        let renewals: Vec<Renewal> = together.iter().map(|(renewal, _)| *renewal).collect();
+        let (asked, deadline) = (PointRequest::Renew(renewals), monotonic() + GRANT_TIMEOUT);
+        // The next leader is asked at once: the leases of before may be about to end.
+        let leases = loop {
+            match self.ask_leader::<RenewalResults>(&asked, deadline).await {
+                Some(Ok(leases)) => break leases,
+                Some(Err(_)) | None if monotonic() + ASK_AGAIN_SOON >= deadline => break Vec::new(),
+                Some(Err(_)) | None => tokio::time::sleep(ASK_AGAIN_SOON).await,
+            }
+        };
+        let mut leases = leases.into_iter();
+        for (_, answer) in together {
+            // A point that has disconnected no longer waits.
+            let _ = answer.send(leases.next().unwrap_or(RenewalResult::NotNow));
+        }
+    }
+}
+
+/// Collects the renewals of a moment, asks the leader, and repeats, until the node stops.
+pub(super) async fn carry(points: Weak<EnforcementPoints>, mut waiting: mpsc::Receiver<PendingRenewal>) {
+    while let Some(first) = waiting.recv().await {
+        tokio::time::sleep(GATHER).await;
+        let mut together = vec![first];
+        while let Ok(next) = waiting.try_recv() {
+            together.push(next);
+        }
+        let Some(points) = points.upgrade() else { return };
+        // A slow answer from the leader does not delay later renewals.
+        tokio::spawn(async move { points.ask_for_leases(together).await });
+    }
+}

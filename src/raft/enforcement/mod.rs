@@ -1,0 +1,128 @@
+//! Enforcement points: processes that answer checks next to an application. Writes can wait for them.
+//!
+//! Reads downward: `wait` (a write waits, on any node) → `leases` (the leader knows which points are missing) →
+//! `connections` (the points that are connected to one node). `registration` has the log entries about points, and
+//! `quorate_core::enforcement` the rules. A point may connect to any node, and each node reports to the leader what its points
+//! confirm. `nodes` lets a change of suspensions wait for the nodes, too.
+
+mod connections;
+mod leases;
+mod nodes;
+mod registration;
+mod wait;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use connections::LocalPoints;
+pub use connections::{AwaitedRevisions, PointConnection, SharedDeliveryState};
+use leases::LeaderLeases;
+pub(super) use leases::PointRequest;
+pub use leases::{PointState, RenewalResult};
+pub(super) use nodes::ask_if_applied;
+use parking_lot::Mutex;
+use quorate_core::model::Revision;
+use quorate_runtime::clock::monotonic;
+pub use registration::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
+use tokio::sync::{mpsc, watch};
+pub use wait::Enforcement;
+
+use super::apply::{PointRecord, PointTable};
+use super::leader::LeaderWatch;
+use super::network::Peers;
+use super::propose::Proposer;
+use super::state_machine::{AppliedMark, Raft};
+
+/// One node's view of the enforcement points, and its service for them.
+pub struct EnforcementPoints {
+    raft: Raft,
+    peers: Arc<Peers>,
+    leader: LeaderWatch,
+    proposer: Arc<Proposer>,
+    applied: watch::Receiver<AppliedMark>,
+    table: watch::Receiver<Arc<PointTable>>,
+    /// The origin of the times in the barrier's rules.
+    begun: Instant,
+    here: LocalPoints,
+    judge: Mutex<LeaderLeases>,
+    /// Notified whenever this node, as the leader, learns of a confirmation.
+    confirmed: watch::Sender<u64>,
+    /// Notified whenever another write starts to wait for points at this node as the leader.
+    begun_waiting: watch::Sender<u64>,
+    renewals: mpsc::Sender<leases::PendingRenewal>,
+}
+
+/// The dependencies of [`EnforcementPoints`].
+pub(super) struct PointDependencies {
+    pub(super) raft: Raft,
+    pub(super) peers: Arc<Peers>,
+    pub(super) leader: LeaderWatch,
+    pub(super) proposer: Arc<Proposer>,
+    pub(super) applied: watch::Receiver<AppliedMark>,
+    pub(super) table: watch::Receiver<Arc<PointTable>>,
+}
+
+impl EnforcementPoints {
+    /// Starts the service for points, which runs until the last handle is dropped.
+    pub(super) fn start(foundation: PointDependencies) -> Arc<Self> {
+        let PointDependencies { raft, peers, leader, proposer, applied, table } = foundation;
+        let (renewals, waiting) = mpsc::channel(leases::MOST_WAITING);
+        let points = Arc::new(Self {
+            raft,
+            peers,
+            leader,
+            proposer,
+            applied,
+            table,
+            begun: monotonic(),
+            here: LocalPoints::default(),
+            judge: Mutex::default(),
+            confirmed: watch::Sender::new(0),
+            begun_waiting: watch::Sender::new(0),
+            renewals,
+        });
+        tokio::spawn(leases::carry(Arc::downgrade(&points), waiting));
+        tokio::spawn(leases::tidy_up(Arc::downgrade(&points)));
+        points
+    }
+
+    /// The points, as far as this node has applied.
+    #[must_use]
+    pub fn table(&self) -> Arc<PointTable> {
+        Arc::clone(&self.table.borrow())
+    }
+
+    /// The revision up to which this node has applied.
+    #[must_use]
+    pub fn applied(&self) -> Revision {
+        self.applied.borrow().revision
+    }
+
+    /// The point as the entry at `registered_at` has registered it; `None` if this node does not apply that entry in
+    /// time.
+    pub async fn registration(
+        &self,
+        (instance, registered_at): (u64, Revision),
+        deadline: Instant,
+    ) -> Option<Arc<PointRecord>> {
+        let is_known = self.has_applied(registered_at, deadline).await;
+        self.table().get(instance).filter(|_| is_known).cloned()
+    }
+
+    /// Follows the revision that writes wait for, in each store, so that points are informed at once.
+    #[must_use]
+    pub fn awaited(&self) -> watch::Receiver<Arc<AwaitedRevisions>> {
+        self.here.awaited()
+    }
+
+    fn now(&self) -> Duration {
+        monotonic().saturating_duration_since(self.begun)
+    }
+
+    /// Waits until this node has applied the entry at `index`; false if it has not before `deadline`.
+    pub async fn has_applied(&self, index: Revision, deadline: Instant) -> bool {
+        let mut applied = self.applied.clone();
+        let reached = applied.wait_for(|mark| mark.revision >= index);
+        matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_)))
+    }
+}

@@ -1,0 +1,140 @@
+//! Lets a write wait for the enforcement points, on whichever node it arrived: the leader reports which points are
+//! missing.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::model::{Error, ErrorCode, PointName, Revision, StoreId};
+use quorate_runtime::clock::monotonic;
+use serde::de::DeserializeOwned;
+
+use super::leases::{LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates};
+use super::{ChangePoints, EnforcementPoints, PointChange};
+use crate::network::{MessageKind, Rpc};
+use crate::{Propose as _, codec};
+
+/// Time limit for one question to the leader: after that, another node may lead.
+const LONGEST_QUESTION: Duration = Duration::from_secs(1);
+/// Pause before the same leader is asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(20);
+
+/// The result of waiting for a write to be enforced.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Enforcement {
+    /// Whether every enforcement point decides by the write, or can allow nothing any more.
+    pub enforced: bool,
+    /// The points that may still allow something without the write, as far as they are known.
+    pub missing: Vec<PointName>,
+    /// The points that no write waits for: they continue without the cluster, by older states.
+    pub unawaited: Vec<PointName>,
+    /// For a change of suspensions: the nodes that may still answer without it.
+    pub missing_nodes: Vec<u64>,
+}
+
+impl EnforcementPoints {
+    /// Waits until every point of `store` decides by the write at `at`, or can allow nothing any more. At the deadline,
+    /// reports which points are missing.
+    pub async fn enforced(self: &Arc<Self>, store: StoreId, at: Revision, deadline: Instant) -> Enforcement {
+        let done = || Enforcement { enforced: true, unawaited: self.unawaited(store), ..Enforcement::default() };
+        // Only a state that includes the write shows which points were registered before it.
+        let is_known = self.has_applied(at, deadline).await;
+        let registered = self.registered_before(store, at);
+        if is_known && registered.is_empty() {
+            return done();
+        }
+        let mut missing: Vec<u64> = registered;
+        while monotonic() < deadline {
+            let left = deadline.saturating_duration_since(monotonic()).min(LONGEST_QUESTION);
+            // Leaves time for the answer to arrive.
+            let patience = left - (left / 10).min(Duration::from_millis(50));
+            let answer: Option<MissingPoints> =
+                self.ask_leader(&PointRequest::Await { store, at, patience }, deadline).await;
+            match answer {
+                Some(Ok(still)) if still.is_empty() => return done(),
+                Some(Ok(still)) => missing = still,
+                Some(Err(_)) | None => {
+                    let pause = ASK_AGAIN.min(deadline.saturating_duration_since(monotonic()));
+                    tokio::time::sleep(pause).await;
+                }
+            }
+        }
+        let table = self.table();
+        let missing = missing.into_iter().filter_map(|instance| Some(table.get(instance)?.name.clone())).collect();
+        Enforcement { enforced: false, missing, unawaited: self.unawaited(store), missing_nodes: Vec::new() }
+    }
+
+    fn unawaited(&self, store: StoreId) -> Vec<PointName> {
+        let table = self.table();
+        let of_store = table.registered().filter(|(_, record)| record.store == store);
+        let unawaited = of_store.filter(|(point, _)| table.max_staleness(point.instance).is_some());
+        unawaited.map(|(_, record)| record.name.clone()).collect()
+    }
+
+    fn registered_before(&self, store: StoreId, at: Revision) -> Vec<u64> {
+        let table = self.table();
+        let awaited = table.awaited().filter(|(point, record)| record.store == store && point.at < at.index());
+        awaited.map(|(point, _)| point.instance).collect()
+    }
+
+    /// What the leader knows of the points of `store`.
+    pub async fn survey(self: &Arc<Self>, store: StoreId, deadline: Instant) -> Result<Vec<(u64, PointState)>, Error> {
+        while monotonic() < deadline {
+            match self.ask_leader::<PointStates>(&PointRequest::Survey(store), deadline).await {
+                Some(Ok(known)) => return Ok(known),
+                Some(Err(_)) | None => tokio::time::sleep(ASK_AGAIN).await,
+            }
+        }
+        Err(Error::new(ErrorCode::Unavailable, "no leader could be asked about the enforcement points in time"))
+    }
+
+    /// Ends the lease of a point, waits until it has expired, and removes the point.
+    pub async fn remove(self: &Arc<Self>, store: StoreId, instance: u64, deadline: Instant) -> Result<(), Error> {
+        const LATE: &str = "the point was not removed, because its lease did not end before the deadline; try again";
+        let Some(registered_at) = self.table().get(instance).map(|point| point.registered_at) else { return Ok(()) };
+        while monotonic() < deadline {
+            let left = match self.ask_leader::<LeaseRemainder>(&PointRequest::End { store, instance }, deadline).await {
+                Some(Ok(left)) if left.is_zero() => {
+                    return self.forget(store, (instance, registered_at), deadline).await;
+                }
+                Some(Ok(left)) => left,
+                Some(Err(_)) | None => ASK_AGAIN,
+            };
+            tokio::time::sleep(left.min(deadline.saturating_duration_since(monotonic()))).await;
+        }
+        Err(Error::new(ErrorCode::DeadlineExceeded, LATE))
+    }
+
+    /// Removes a point that allows nothing any more.
+    pub(super) async fn forget(
+        &self,
+        store: StoreId,
+        (instance, registered_at): (u64, Revision),
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let forget = ChangePoints { store, change: PointChange::Forget { instance, registered_at } };
+        self.proposer.propose(forget.into(), deadline).await?;
+        Ok(())
+    }
+
+    /// Asks the current leader; `None` if no answer arrived.
+    pub(super) async fn ask_leader<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        asked: &PointRequest,
+        deadline: Instant,
+    ) -> Option<T> {
+        let (leader, address) = self.leader.wait(deadline).await?;
+        let left = deadline.saturating_duration_since(monotonic()).min(LONGEST_QUESTION * 2);
+        let me = self.peers.me().node_id;
+        let reply = if leader == me {
+            tokio::time::timeout(left, self.answer(me, asked.clone())).await.ok()?
+        } else {
+            tokio::select! {
+                reply = self.peers.call(Rpc::Points, &address.peer, leader, MessageKind::Points, codec::encode(asked), left) => {
+                    reply.ok()?
+                }
+                () = self.leader.another_than(leader, &address.peer) => return None,
+            }
+        };
+        codec::decode(&reply).ok()
+    }
+}

@@ -1,0 +1,357 @@
+//! Access that ends: the cluster's view of the time, and the removal of expired relationships.
+//!
+//! An expired relationship only loses its effect: by another clock it may still be valid. Its removal is final, so no
+//! single clock decides it: `time` asks a majority of the voters, `trust` does not follow if all of them jump, and
+//! `removal` also waits for a grace period. Apply removes what the command names, and reads no clock.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::model::{StoreId, TimestampMs, TupleKey};
+use quorate_runtime::clock::{BootInstant, monotonic};
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::telemetry::METRICS;
+use quorate_runtime::{log_debug, log_error, log_warn};
+use quorate_storage::store::{ExpiredPage, ExpiringTuple, StateStore};
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+pub(crate) use crate::cluster_clock::ClusterClock;
+use crate::leader::LeaderWatch;
+use crate::propose::{Attempt, Proposer};
+use crate::{
+    Applied, AppliedMark, ClusterSettings, CommandBody, FeatureLevel, HistoryOptions, Outcome, RemoveExpired, blocking,
+};
+
+// Decides how much is removed at a time, and how long the log is left to others afterwards. Reads no clock: callers
+// pass the times.
+//
+// Finding tuples takes about as long as removing them, but delays nobody. So it predicts how long others would wait,
+// on a machine that is busy or has slow disks.
+
+/// Bounds of the tuples that one command removes.
+const PER_COMMAND: (usize, usize) = (128, 512);
+/// If finding them takes less than the first time, the number grows; if it takes more than the second, it shrinks.
+const TO_FIND: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(20));
+/// The longest rest after a command. If each commit is slow, others wait for the disk or the network and not for this
+/// task; and expired tuples must be removed eventually.
+const LONGEST_REST: Duration = Duration::from_millis(50);
+
+/// The pace of the removal.
+#[derive(Debug)]
+pub(crate) struct RemovalThrottle {
+    per_command: usize,
+}
+
+impl Default for RemovalThrottle {
+    fn default() -> Self {
+        Self { per_command: PER_COMMAND.1 }
+    }
+}
+
+impl RemovalThrottle {
+    /// The number of tuples that the next command removes.
+    pub(crate) fn per_command(&self) -> usize {
+        self.per_command
+    }
+
+    /// Adjusts the pace to the time that finding one command's tuples took.
+    pub(crate) fn found_in(&mut self, took: Duration) {
+        if took > TO_FIND.1 {
+            self.per_command = (self.per_command / 2).max(PER_COMMAND.0);
+        } else if took < TO_FIND.0 {
+            self.per_command = (self.per_command * 2).min(PER_COMMAND.1);
+        }
+    }
+
+    /// How long others have the log to themselves after a command that took this long.
+    pub(crate) fn rest_after(&self, took: Duration) -> Duration {
+        took.min(LONGEST_REST)
+    }
+}
+
+// The task that removes expired relationships; on the leader.
+//
+// It searches for some hundred tuples at a time, proposes their removal, and leaves the log to others for as long as
+// that took: the busier the cluster is, the slower it works. Its proposals do not affect tuples that were replaced
+// meanwhile, and have no effect when repeated, so their outcome does not matter: the next search finds what is left.
+
+/// Time limit for one proposal: a leader without a majority must not accumulate them.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds of the time between two searches.
+const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+/// The number of searches in the grace period.
+const LOOKS: u32 = 10;
+/// The maximum count of waiting tuples; counting all would mean scanning them repeatedly.
+const MOST_COUNTED: usize = 100_000;
+/// The number of tuples that are read to find the oldest waiting one.
+const FOR_THE_FIRST: usize = 16;
+
+/// The dependencies of the task.
+pub(crate) struct ExpirationTask {
+    pub(crate) options: HistoryOptions,
+    pub(crate) store: Arc<dyn StateStore>,
+    pub(crate) applied: watch::Receiver<AppliedMark>,
+    pub(crate) settings: watch::Receiver<Arc<ClusterSettings>>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) proposer: Arc<Proposer>,
+}
+
+/// The position up to which everything was removed. Removed tuples leave traces for a while, which each search from the
+/// beginning would have to scan.
+#[derive(Debug, Default)]
+struct ExpirationCursor {
+    /// The last removed tuple; `None` at the beginning.
+    after: Option<ExpiringTuple>,
+    looks: u32,
+    pace: RemovalThrottle,
+}
+
+impl ExpirationCursor {
+    /// Prepares the next search. Some searches begin at the start, since tuples that have already expired can be
+    /// written at any time.
+    fn look_again(&mut self) {
+        self.looks += 1;
+        if self.looks > LOOKS {
+            (self.after, self.looks) = (None, 0);
+        }
+    }
+}
+
+impl ExpirationTask {
+    /// Runs as long as it is polled.
+    pub(crate) async fn run(self) {
+        let begun = BootInstant::now();
+        let grace = self.options.remove_expired_after;
+        let mut trust = ClockTrust::new(grace.unwrap_or_default(), self.applied.borrow().cluster_time);
+        let look_every = grace.map_or(LOOK_EVERY.1, |grace| (grace / LOOKS).clamp(LOOK_EVERY.0, LOOK_EVERY.1));
+        let mut ticks = tokio::time::interval(look_every);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut doubted, mut cursor) = (false, ExpirationCursor::default());
+        loop {
+            ticks.tick().await;
+            if !self.is_due() {
+                METRICS.expired_waiting.set(0);
+                METRICS.expired_oldest.set(0.0);
+                cursor = ExpirationCursor::default();
+                continue;
+            }
+            let Some(confirmed) = self.proposer.clock().confirmed() else { continue };
+            let until = trust.until(begun.age(), confirmed);
+            let until = if Mutant::RemoveEarly.is_on() { confirmed } else { until };
+            if trust.doubts() && !doubted {
+                log_warn!(
+                    milliseconds = confirmed.0,
+                    "a majority of the wall clocks jumped ahead: relationships that have only expired by these clocks are \
+                     kept for the grace period"
+                );
+            }
+            doubted = trust.doubts();
+            cursor.look_again();
+            if let Err(error) = self.work(&mut cursor, until, confirmed).await {
+                log_error!(%error, "expired relationships cannot be searched");
+            }
+        }
+    }
+
+    /// Removes tuples that had expired by `until`, and reports how many are left; without removal, reports all expired
+    /// ones.
+    async fn work(&self, cursor: &mut ExpirationCursor, until: TimestampMs, now: TimestampMs) -> io::Result<()> {
+        if self.options.remove_expired_after.is_none() {
+            return self.measure(cursor, now, now).await;
+        }
+        self.remove(cursor, until).await?;
+        self.measure(cursor, until, now).await
+    }
+
+    /// Whether this node leads a cluster that removes expired tuples.
+    fn is_due(&self) -> bool {
+        self.leader.leads() && self.settings.borrow().level >= FeatureLevel::EXPIRATION
+    }
+
+    /// Removes all tuples that had expired by `until`, as long as this node leads and the proposals succeed.
+    async fn remove(&self, cursor: &mut ExpirationCursor, until: TimestampMs) -> io::Result<()> {
+        let mut measured = monotonic();
+        let mut rests_until = measured;
+        while self.is_due() {
+            let begun = monotonic();
+            let ExpiredPage { found, next } = self.look(cursor, until, cursor.pace.per_command()).await?;
+            cursor.pace.found_in(monotonic().saturating_duration_since(begun));
+            tokio::time::sleep(rests_until.saturating_duration_since(monotonic())).await;
+            let proposed = monotonic();
+            let is_last = next.is_none();
+            let through = next.or_else(|| found.last().cloned());
+            let mut by_store: BTreeMap<StoreId, Vec<TupleKey>> = BTreeMap::new();
+            for ExpiringTuple { store, key, .. } in found {
+                by_store.entry(store).or_default().push(key);
+            }
+            // All at once: if each store has a few, they share the disk writes.
+            let removals = by_store.into_iter().map(|(store, keys)| self.propose(RemoveExpired { store, until, keys }));
+            if join_all(removals).await.contains(&false) {
+                return Ok(());
+            }
+            if through.is_some() {
+                cursor.after = through;
+            }
+            if is_last {
+                return Ok(());
+            }
+            let now = monotonic();
+            rests_until = now + cursor.pace.rest_after(now.saturating_duration_since(proposed));
+            if now.saturating_duration_since(measured) >= LOOK_EVERY.1 {
+                self.measure(cursor, until, self.proposer.clock().confirmed().unwrap_or(until)).await?;
+                measured = now;
+            }
+        }
+        Ok(())
+    }
+
+    async fn look(&self, cursor: &ExpirationCursor, until: TimestampMs, most: usize) -> io::Result<ExpiredPage> {
+        let (store, after) = (Arc::clone(&self.store), cursor.after.clone());
+        blocking::aside(move || store.expired(after.as_ref(), until, most).map_err(io::Error::other)).await
+    }
+
+    /// Proposes a removal; returns whether it was applied.
+    async fn propose(&self, remove: RemoveExpired) -> bool {
+        let proposal = self.proposer.propose_here(rand::random(), CommandBody::RemoveExpired(remove));
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, proposal).await {
+            Ok(Attempt::Applied(Applied { outcome: Outcome::Deleted { count, .. }, .. })) => {
+                METRICS.expired_removed.inc_by(count);
+                true
+            }
+            other => {
+                log_debug!(?other, "expired relationships are not removed yet");
+                false
+            }
+        }
+    }
+
+    /// Reports the number of waiting tuples, and how long ago the oldest expired.
+    async fn measure(&self, cursor: &ExpirationCursor, until: TimestampMs, now: TimestampMs) -> io::Result<()> {
+        let (store, after) = (Arc::clone(&self.store), cursor.after.clone());
+        let count = move || store.count_expired(after.as_ref(), until, MOST_COUNTED).map_err(io::Error::other);
+        let waiting = blocking::aside(count).await?;
+        METRICS.expired_waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        let oldest = self.look(cursor, now, FOR_THE_FIRST).await?.found.first().map_or(now, |first| first.expires_at);
+        METRICS.expired_oldest.set(Duration::from_millis(now.0.saturating_sub(oldest.0)).as_secs_f64());
+        Ok(())
+    }
+}
+
+// Decides how far the clocks are trusted for irreversible actions. Reads no clock: callers pass the times.
+//
+// All clocks may jump at once if they follow the same server, and a cluster of one has only one clock. The monotonic
+// clock of a leader knows better how much time has passed. So a time that is ahead of it by more than the grace period
+// is trusted only after it has lasted that long: until then the clocks can be corrected, and nothing is lost.
+
+/// The trusted view of the time.
+#[derive(Debug)]
+pub(crate) struct ClockTrust {
+    grace: Duration,
+    /// A correct time, and when it was read, since the process began.
+    known: Option<(Duration, TimestampMs)>,
+    /// The time since which the clocks are too far ahead.
+    doubted_since: Option<Duration>,
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl ClockTrust {
+    /// Starts from the cluster's time at the start of the process, `begun`, if there is one.
+    pub(crate) fn new(grace: Duration, begun: TimestampMs) -> Self {
+        let known = (begun.0 > 0).then_some((Duration::ZERO, begun));
+        Self { grace, known, doubted_since: None }
+    }
+
+    /// Whether the clocks are too far ahead to be trusted.
+    pub(crate) fn doubts(&self) -> bool {
+        self.doubted_since.is_some()
+    }
+
+    /// Returns the time up to which expired tuples may be removed. The process has run for `elapsed`, and a majority
+    /// reports `confirmed`.
+    pub(crate) fn until(&mut self, elapsed: Duration, confirmed: TimestampMs) -> TimestampMs {
+        let grace = millis(self.grace);
+        let expected = self.known.map(|(at, time)| time.0.saturating_add(millis(elapsed.saturating_sub(at))));
+        let believed = match expected {
+            Some(expected) if confirmed.0 > expected.saturating_add(grace) => {
+                let since = *self.doubted_since.get_or_insert(elapsed);
+                if elapsed.saturating_sub(since) < self.grace { Some(expected) } else { None }
+            }
+            // A time that is slightly ahead is used, but not stored as known: small steps could add up to any error.
+            Some(expected) if confirmed.0 >= expected => {
+                self.doubted_since = None;
+                Some(confirmed.0)
+            }
+            Some(_) | None => None,
+        };
+        let believed = believed.unwrap_or_else(|| {
+            (self.known, self.doubted_since) = (Some((elapsed, confirmed)), None);
+            confirmed.0
+        });
+        TimestampMs(believed.saturating_sub(grace))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_busy_removes_less_at_a_time() {
+        let mut pace = RemovalThrottle::default();
+        let mut after = |milliseconds: &[u64]| {
+            milliseconds.iter().for_each(|took| pace.found_in(Duration::from_millis(*took)));
+            pace.per_command()
+        };
+        assert_eq!(after(&[1]), 512);
+        assert_eq!(after(&[30]), 256);
+        assert_eq!(after(&[10, 20, 5]), 256, "that is what is wanted");
+        assert_eq!(after(&[300, 300, 300]), 128, "it never comes to a stop");
+        assert_eq!(after(&[1, 1, 1]), 512);
+        let rest = |took| RemovalThrottle::default().rest_after(Duration::from_millis(took)).as_millis();
+        assert_eq!((rest(7), rest(900)), (7, 50));
+    }
+
+    const GRACE: u64 = 100;
+
+    /// What may be removed after each `(elapsed, confirmed)`, in seconds.
+    fn until(begun: u64, said: &[(u64, u64)]) -> Vec<u64> {
+        let mut trust = ClockTrust::new(Duration::from_secs(GRACE), TimestampMs(begun * 1000));
+        let looks = said.iter().map(|(elapsed, confirmed)| {
+            trust.until(Duration::from_secs(*elapsed), TimestampMs(confirmed * 1000)).0 / 1000
+        });
+        looks.collect()
+    }
+
+    #[test]
+    fn a_jump_is_followed_when_it_has_stood_for_the_time_of_grace() {
+        const YEARS: u64 = 1_000_000_000;
+        for (what, begun, said, expected) in [
+            ("clocks that go right", 0, &[(0, 5000), (50, 5050), (5000, 10_000)][..], &[4900, 4950, 9900][..]),
+            (
+                "years ahead, and back",
+                0,
+                &[(0, 5000), (10, YEARS), (109, YEARS), (120, 5120)],
+                &[4900, 4910, 5009, 5020],
+            ),
+            ("years ahead for good", 0, &[(0, 5000), (10, YEARS), (110, YEARS)], &[4900, 4910, YEARS - 100]),
+            ("no step is too small", 0, &[(0, 5000), (1, 5090), (2, 5180), (3, 5270)], &[4900, 4990, 4902, 4903]),
+            (
+                "back, and what is right again",
+                0,
+                &[(0, 5000), (1, 4000), (2, 4002), (3, 4003)],
+                &[4900, 3900, 3902, 3903],
+            ),
+            ("begun with a clock that is years ahead", 5000, &[(1, YEARS), (2, 5002)], &[4901, 4902]),
+            ("begun after a short rest", 5000, &[(1, 5090), (2, 5091)], &[4990, 4991]),
+        ] {
+            assert_eq!(until(begun, said), expected, "{what}");
+        }
+    }
+}

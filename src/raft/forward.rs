@@ -1,0 +1,290 @@
+//! Forwards proposals from a node that does not lead to the leader.
+//!
+//! A few messages are pending at a time. Proposals that arrive meanwhile are collected for the next one, so that a busy
+//! node sends few messages and an idle one sends each proposal at once.
+//!
+//! Invariant: a proposal that was not sent by its deadline certainly did not enter a log, and is withdrawn. A proposal
+//! that was sent and not answered may have.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::traceparent;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tracing::{Instrument as _, Span};
+
+use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc, forwarding};
+use crate::propose::{Attempt, ProposeError};
+use crate::{CommandBody, codec};
+
+/// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
+/// second while the answer to the first is being sent.
+const MOST_UNDER_WAY: usize = 4;
+/// The maximum number of proposals in a message.
+const MOST_IN_ONE: usize = 256;
+/// The maximum number of bytes that a message proposes, if it has more than one proposal.
+const MOST_BYTES: usize = 1 << 20;
+
+/// How long the answer to a proposal that was sent is awaited once another node leads. A leader that handed over answers
+/// at once; one that is frozen never does, and the client can only repeat what it knows to be undecided.
+const DEPOSED_ANSWER: Duration = Duration::from_secs(1);
+
+/// How long a leader gets proposals one by one after it did not understand a message of several: it runs an older
+/// version, and will be upgraded.
+const ONE_BY_ONE: Duration = Duration::from_secs(60);
+
+/// One of the proposals in a message. The answer has one [`Attempt`] for each, in order.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedProposal {
+    /// The id of the operation.
+    pub(crate) op_id: u128,
+    /// The context of its trace (W3C Trace Context); empty if it is in none.
+    pub(crate) traceparent: String,
+    /// The change.
+    pub(crate) body: Arc<CommandBody>,
+}
+
+/// A proposal that waits for its turn.
+struct QueuedProposal {
+    op_id: u128,
+    body: Arc<CommandBody>,
+    /// The size of the body.
+    bytes: usize,
+    deadline: Instant,
+    /// The span that it belongs to.
+    span: Span,
+    answer: oneshot::Sender<Attempt>,
+}
+
+/// Empty once the proposal was taken, either to be sent, or by its proposer that no longer waits.
+type Slot = Arc<Mutex<Option<QueuedProposal>>>;
+
+/// Withdraws an unsent proposal when its proposer goes away.
+struct WithdrawGuard(Slot);
+
+impl WithdrawGuard {
+    /// Withdraws the proposal; returns whether it was still unsent.
+    fn now(&self) -> bool {
+        self.0.lock().take().is_some()
+    }
+}
+
+impl Drop for WithdrawGuard {
+    fn drop(&mut self) {
+        self.now();
+    }
+}
+
+/// A leader and its address.
+type Leader = (u64, String);
+
+/// The proposals for one leader.
+#[derive(Default)]
+struct LeaderQueue {
+    /// Bounded by the proposers: each has a permit.
+    waiting: VecDeque<Slot>,
+    under_way: usize,
+}
+
+impl LeaderQueue {
+    /// Takes the proposals for the next message; empty if none waits.
+    fn take(&mut self) -> Vec<QueuedProposal> {
+        let (mut taken, mut bytes, now) = (Vec::new(), 0, monotonic());
+        while let Some(slot) = self.waiting.front() {
+            let mut content = slot.lock();
+            if let Some(late) = content.take_if(|waiting| waiting.deadline <= now) {
+                let _ = late.answer.send(Attempt::GivenUp(not_sent()));
+            }
+            let more = content.as_ref().map_or(0, |waiting| waiting.bytes);
+            if taken.len() == MOST_IN_ONE || (!taken.is_empty() && bytes + more > MOST_BYTES) {
+                break;
+            }
+            bytes += more;
+            taken.extend(content.take());
+            drop(content);
+            self.waiting.pop_front();
+        }
+        taken
+    }
+}
+
+/// Sends proposals to the leader.
+pub(crate) struct Forwarder {
+    peers: Arc<Peers>,
+    lanes: Mutex<BTreeMap<Leader, LeaderQueue>>,
+    /// The leader that did not understand a message of several proposals, and when.
+    one_by_one: Mutex<Option<(Leader, Instant)>>,
+}
+
+impl Forwarder {
+    pub(crate) fn new(peers: Arc<Peers>) -> Self {
+        Self { peers, lanes: Mutex::default(), one_by_one: Mutex::default() }
+    }
+
+    /// Sends a proposal of `bytes` to `leader`, and waits for the answer until `deadline`. Once `deposed` is ready, an
+    /// unsent proposal is withdrawn, for the next leader, and the outcome of one that was sent is soon *unknown*.
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        leader: Leader,
+        op_id: u128,
+        (body, bytes): (&Arc<CommandBody>, usize),
+        deadline: Instant,
+        deposed: impl Future<Output = ()>,
+    ) -> Attempt {
+        let (answer, mut answered) = oneshot::channel();
+        let (body, span) = (Arc::clone(body), Span::current());
+        let waiting = QueuedProposal { op_id, body, bytes, deadline, span, answer };
+        let slot = Arc::new(Mutex::new(Some(waiting)));
+        let withdraw = WithdrawGuard(Arc::clone(&slot));
+        self.enqueue(leader.clone(), slot);
+        let attempt = async {
+            tokio::select! {
+                biased;
+                answered = &mut answered => return answered,
+                () = deposed => {}
+            }
+            if withdraw.now() {
+                return Ok(Attempt::Rejected(Rejection::NotLeader { leader: None }));
+            }
+            let late = || Attempt::GivenUp(unknown(&leader.1, "another node leads now"));
+            tokio::time::timeout(DEPOSED_ANSWER, answered).await.unwrap_or_else(|_| Ok(late()))
+        };
+        match tokio::time::timeout_at(deadline.into(), attempt).await {
+            Ok(Ok(attempt)) => attempt,
+            Ok(Err(_)) => Attempt::GivenUp(ProposeError::Unknown("this node is stopping".into())),
+            Err(_) if withdraw.now() => Attempt::GivenUp(not_sent()),
+            Err(_) => Attempt::GivenUp(unknown(&leader.1, "no reply before the deadline")),
+        }
+    }
+
+    fn enqueue(self: &Arc<Self>, leader: Leader, slot: Slot) {
+        let mut lanes = self.lanes.lock();
+        let lane = lanes.entry(leader.clone()).or_default();
+        // Nothing removes withdrawn proposals while the leader does not answer, and their proposers have made room for
+        // others.
+        while lane.waiting.front().is_some_and(|slot| slot.lock().is_none()) {
+            lane.waiting.pop_front();
+        }
+        lane.waiting.push_back(slot);
+        if lane.under_way < MOST_UNDER_WAY {
+            lane.under_way += 1;
+            tokio::spawn(Arc::clone(self).carry(leader));
+        }
+    }
+
+    /// Sends messages one after another until no proposal waits.
+    async fn carry(self: Arc<Self>, leader: Leader) {
+        // Clients that were answered together ask again together. Without this pause, the runtime runs this task before
+        // those of the other requests, and sends the first few alone: a message costs far more than a proposal in it.
+        tokio::task::yield_now().await;
+        while let Some(message) = self.next(&leader) {
+            self.send(&leader, message).await;
+        }
+    }
+
+    /// Returns the next message to `leader`; if there is none, counts one less pending message.
+    fn next(&self, leader: &Leader) -> Option<Vec<QueuedProposal>> {
+        let mut lanes = self.lanes.lock();
+        let lane = lanes.get_mut(leader).expect("it is there while something is under way");
+        let message = lane.take();
+        if !message.is_empty() {
+            return Some(message);
+        }
+        lane.under_way -= 1;
+        if lane.under_way == 0 {
+            lanes.remove(leader);
+        }
+        None
+    }
+
+    async fn send(&self, leader: &Leader, message: Vec<QueuedProposal>) {
+        let singly = |(who, since): &(Leader, Instant)| who == leader && monotonic() < *since + ONE_BY_ONE;
+        if message.len() == 1 || self.one_by_one.lock().as_ref().is_some_and(singly) {
+            return self.send_singly(leader, message).await;
+        }
+        let span = |one: &QueuedProposal| one.span.in_scope(|| forwarding(MessageKind::Propose, leader.0));
+        let spans: Vec<Span> = message.iter().map(span).collect();
+        let proposals = message.iter().zip(&spans).map(|(one, span)| ForwardedProposal {
+            op_id: one.op_id,
+            traceparent: traceparent(span),
+            body: Arc::clone(&one.body),
+        });
+        let payload = codec::encode(&proposals.collect::<Vec<_>>());
+        let last = message.iter().map(|one| one.deadline).max().expect("there is one");
+        let left = last.saturating_duration_since(monotonic());
+        let sent =
+            self.peers.call(Rpc::ProposeMany, &leader.1, leader.0, MessageKind::ProposeMany, payload, left).await;
+        drop(spans);
+        match sent {
+            Ok(reply) => {
+                let attempts: Option<Vec<Attempt>> = codec::decode(&reply).ok();
+                let attempts = attempts.filter(|attempts| attempts.len() == message.len());
+                let mut attempts = attempts.map(Vec::into_iter);
+                for one in message {
+                    let answered = attempts.as_mut().and_then(Iterator::next);
+                    let unread = || Attempt::GivenUp(unknown(&leader.1, "its answer cannot be read"));
+                    let _ = one.answer.send(answered.unwrap_or_else(unread));
+                }
+            }
+            // The leader runs a version that accepts proposals only one by one.
+            Err(CallError::NotUnderstood { .. }) => {
+                *self.one_by_one.lock() = Some((leader.clone(), monotonic()));
+                self.send_singly(leader, message).await;
+            }
+            Err(error) => {
+                for one in message {
+                    let _ = one.answer.send(failed(&error));
+                }
+            }
+        }
+    }
+
+    async fn send_singly(&self, leader: &Leader, message: Vec<QueuedProposal>) {
+        join_all(message.into_iter().map(|one| self.send_one(leader, one))).await;
+    }
+
+    async fn send_one(&self, leader: &Leader, one: QueuedProposal) {
+        let payload = codec::encode(&(one.op_id, &one.body));
+        let left = one.deadline.saturating_duration_since(monotonic());
+        let call = self.peers.call(Rpc::Propose, &leader.1, leader.0, MessageKind::Propose, payload, left);
+        let attempt = match call.instrument(one.span).await {
+            Ok(reply) => codec::decode(&reply).unwrap_or_else(|error| Attempt::GivenUp(unknown(&leader.1, error))),
+            Err(error) => failed(&error),
+        };
+        let _ = one.answer.send(attempt);
+    }
+}
+
+/// The result of the attempts in a message that failed with this error.
+fn failed(error: &CallError) -> Attempt {
+    match error {
+        CallError::Lost { address, reason } => Attempt::GivenUp(unknown(address, reason)),
+        CallError::Removed { .. } => Attempt::GivenUp(removed()),
+        CallError::NotSent { .. }
+        | CallError::NobodyListens { .. }
+        | CallError::Refused { .. }
+        | CallError::NotUnderstood { .. }
+        | CallError::AddressTaken { .. } => Attempt::Rejected(Rejection::NotLeader { leader: None }),
+    }
+}
+
+fn unknown(address: &str, why: impl std::fmt::Display) -> ProposeError {
+    ProposeError::Unknown(format!("the leader at {address} did not answer: {why}"))
+}
+
+fn not_sent() -> ProposeError {
+    ProposeError::NotProposed("the leader has not answered earlier requests; it may be overloaded".into())
+}
+
+/// The error for proposals on a node that was removed.
+pub(crate) fn removed() -> ProposeError {
+    ProposeError::NotProposed("this node was removed from the cluster; ask another one".into())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,371 @@
+//! Records as written by the version before feature levels, and messages as written by the version that introduced
+//! them, in hexadecimal (`golden.txt`). They must be readable, and be written identically at the first level, so that
+//! older and newer versions can share a log, a disk and a connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::impls::leader_id_std::LeaderId;
+use openraft::raft::AppendEntriesRequest;
+use openraft::vote::RaftLeaderId;
+use openraft::{EntryPayload, Membership};
+use quorate_core::model::{
+    CaveatUse, CounterName, EnforcementMode, EnforcementModes, Floor, Floors, IdempotencyKey, Language, ModelUlid,
+    ObjectRef, PointName, Precondition, PreconditionKind, Qualifiers, RelationName, Revision, RolloutBy, RowName,
+    RowVersion, SchemaVersionId, SourceName, StoreId, StoreName, StoreUlid, SubjectRef, Suspension, SuspensionScope,
+    SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeEnforcementMode,
+    TypeName, UpdateKind,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::apply::AppliedState;
+use crate::enforcement::PointRequest;
+use crate::forward::ForwardedProposal;
+use crate::network::{AdmitReply, PromoteRequest, Rejection};
+use crate::openraft_types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::propose::Attempt;
+use crate::{
+    Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
+    CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest,
+    MemberChange, MemberChangeError, MemberChangeResult, NodeAddress, OpenfgaChange, OpenfgaWrite, Outcome,
+    PointChange, PointRecord, PrescanResult, PrescannedChange, ProposeError, Refusal, RegisterPoint, ReleaseChange,
+    RemoveExpired, RowChange, RowUpdate, SetFloors, SetShadow, Shadow, ShadowDefinition, SourceChange,
+    SourceLeaseToken, SourceProgress, SourceState, StartRollout, SuspensionChange, SweepStep, TupleChange, WriteModel,
+    WriteSchema, WriteTuples, codec,
+};
+
+const GOLDEN: &str = include_str!("golden.txt");
+
+/// Compares values with the text, line by line.
+struct Golden {
+    lines: BTreeMap<&'static str, &'static str>,
+    wrong: Vec<String>,
+}
+
+impl Golden {
+    fn record<T: Serialize + DeserializeOwned + PartialEq + Debug>(&mut self, name: &'static str, value: &T) {
+        let bytes = codec::encode(value);
+        let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
+            write!(hex, "{byte:02x}").expect("writing to a string");
+            hex
+        });
+        if self.lines.remove(name) != Some(hex.as_str()) {
+            self.wrong.push(format!("{name} {hex}"));
+        }
+        assert_eq!(codec::decode::<T>(&bytes).as_ref(), Ok(value), "{name}");
+        assert_eq!(bytes, codec::encode_at(FeatureLevel::FIRST, value), "{name}");
+    }
+}
+
+fn key() -> TupleKey {
+    TupleKey {
+        resource: ObjectRef::new("document", "plan").unwrap(),
+        relation: RelationName::new("viewer").unwrap(),
+        subject: SubjectRef::new("group", "eng", "member").unwrap(),
+    }
+}
+
+fn keyed() -> Option<KeyedRequest> {
+    Some(KeyedRequest { key: IdempotencyKey::new("order 17").unwrap(), digest: [9; 32] })
+}
+
+fn log_id(index: u64) -> LogId {
+    LogId { leader_id: LeaderId::new(3, 2).to_committed(), index }
+}
+
+fn address() -> NodeAddress {
+    NodeAddress { client: "node-2:50051".into(), peer: "node-2:50151".into() }
+}
+
+fn membership() -> Membership<u64, NodeAddress> {
+    let nodes = BTreeMap::from([(1, address()), (2, address()), (3, address())]);
+    Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2])], nodes).unwrap()
+}
+
+fn filter() -> TupleFilter {
+    TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() }
+}
+
+fn trial() -> ShadowDefinition {
+    let (name, text) = ("next.zed".into(), "definition user {}".into());
+    ShadowDefinition { name, language: Language::Spicedb, text, share: "5%".parse().unwrap() }
+}
+
+fn version() -> SchemaVersionId {
+    SchemaVersionId::new(Revision::new(5), "definition user {}")
+}
+
+fn point() -> RegisterPoint {
+    RegisterPoint {
+        instance: 7,
+        name: PointName::new("gateway").unwrap(),
+        version: "0.1.0".into(),
+        questions: vec!["document#view".into()],
+        lease_ms: 3000,
+        successor_of: Some(6),
+        key: "edge".into(),
+        most_of_key: 20,
+    }
+}
+
+fn bodies() -> Vec<(&'static str, CommandBody)> {
+    let caveat = CaveatUse { name: "on_call".into(), context_json: "{\"a\":1}".into() };
+    let qualifiers = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(77)) };
+    let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple { key: key(), qualifiers } };
+    let condition = Precondition { kind: PreconditionKind::MustNotMatch, filter: filter() };
+    let (store, revision) = (StoreId::DEFAULT, Revision::new(5));
+    let write = WriteTuples {
+        store,
+        schema_revision: revision,
+        preconditions: vec![condition.clone()],
+        updates: vec![update],
+        metadata_json: "{}".into(),
+        request: keyed(),
+    };
+    let delete = DeleteTuples {
+        store,
+        preconditions: vec![condition],
+        filter: filter(),
+        limit: 10,
+        allow_partial: true,
+        metadata_json: String::new(),
+        request: None,
+    };
+    let schema = WriteSchema {
+        store,
+        replaces: Some(revision),
+        orphan_guards: vec![filter()],
+        judged_at: revision,
+        expired_by: TimestampMs(6),
+        text: "definition user {}".into(),
+        request: keyed(),
+    };
+    let name = CounterName::new("documents").unwrap();
+    let counter = ChangeCounter { store, name, filter: Some(filter()), request: None };
+    let floors = BTreeMap::from([(TypeName::new("payment").unwrap(), Floor::FullyConsistent)]);
+    let ulid = StoreUlid::new(TimestampMs(1234), 7);
+    let create = CreateStore { ulid, name: StoreName::new("acme").unwrap(), language: Language::Spicedb };
+    let found = PrescanResult {
+        at: revision,
+        conditions: vec![Some(FilterMatches { keys: vec![key()], all: false })],
+        removed: Some(FilterMatches { keys: vec![], all: true }),
+    };
+    let rollout = ReleaseChange::StartRollout(StartRollout {
+        version: version(),
+        by: RolloutBy::Resource,
+        share: "10%".parse().unwrap(),
+        replaces: Some(revision),
+        orphan_guards: vec![filter()],
+        judged_at: revision,
+        expired_by: TimestampMs(6),
+    });
+    let rollout = ChangeReleases { store, change: rollout };
+    let keep = ReleaseChange::KeepOnce { text: "definition user {}".into(), request: keyed().expect("it is one") };
+    vec![
+        ("write_tuples", CommandBody::WriteTuples(write)),
+        ("delete_tuples", CommandBody::DeleteTuples(delete.clone())),
+        ("write_schema", CommandBody::WriteSchema(schema)),
+        ("change_counter", CommandBody::ChangeCounter(counter)),
+        ("admit_node", CommandBody::AdmitNode(address())),
+        ("advance_watermark", CommandBody::AdvanceWatermark { oldest: revision }),
+        ("set_floors", CommandBody::SetFloors(SetFloors { store, replaces: revision, floors })),
+        (
+            "remove_expired",
+            CommandBody::RemoveExpired(RemoveExpired { store, until: TimestampMs(78), keys: vec![key()] }),
+        ),
+        ("delete_step", CommandBody::DeleteStep(DeleteStep { delete: delete.clone(), after: Some(key()) })),
+        ("create_store", CommandBody::CreateStore(create)),
+        ("delete_store", CommandBody::DeleteStore(DeleteStore { ulid })),
+        ("judged_change", CommandBody::JudgedChange(PrescannedChange { change: TupleChange::Delete(delete), found })),
+        ("set_shadow", CommandBody::SetShadow(SetShadow { store, trial: Some(trial()) })),
+        ("change_releases", CommandBody::ChangeReleases(rollout)),
+        ("keep_once", CommandBody::ChangeReleases(ChangeReleases { store, change: keep })),
+        ("change_points", CommandBody::ChangePoints(ChangePoints { store, change: PointChange::Register(point()) })),
+    ]
+}
+
+fn modelled() -> [(&'static str, OpenfgaChange); 6] {
+    let (store, model) = (StoreId::new(2), ModelUlid::new(TimestampMs(1234), 7));
+    let (ulid, name) = (StoreUlid::new(TimestampMs(1234), 8), StoreName::new("acme").unwrap());
+    let write = OpenfgaWrite {
+        store,
+        latest: Some(Revision::new(5)),
+        deletes: vec![key()],
+        ignores_missing: true,
+        writes: vec![Tuple::unqualified(key())],
+        ignores_existing: false,
+        request: keyed(),
+    };
+    let create = CreateStore { ulid, name, language: Language::Openfga };
+    let new = WriteModel { store, id: model, text: "{}".into() };
+    [
+        ("create_named_store", OpenfgaChange::CreateStore { create, label: "Acme & Co".into() }),
+        ("write_model", OpenfgaChange::WriteModel(new.clone())),
+        ("write_strictly", OpenfgaChange::WriteTuples(write.clone())),
+        ("write_dated", OpenfgaChange::WriteDated { write, times: vec![Some(TimestampMs(77))] }),
+        ("write_assertions", OpenfgaChange::WriteAssertions { store, model, bytes: vec![1, 2] }),
+        ("write_model_once", OpenfgaChange::WriteModelOnce { write: new, request: keyed().expect("it is one") }),
+    ]
+}
+
+fn sourced() -> [(&'static str, CommandBody); 2] {
+    let (store, source) = (StoreId::DEFAULT, SourceName::new("crm").unwrap());
+    let session = SourceLeaseToken { epoch: 3, holder: "one".into() };
+    let row = RowName::new("members", "17").unwrap();
+    let (version, state) = (RowVersion { number: 9, part: 1 }, RowUpdate::Gives(vec![Tuple::unqualified(key())]));
+    let ingest = Ingest {
+        store,
+        source: source.clone(),
+        session: session.clone(),
+        schema_revision: Some(Revision::new(5)),
+        from: vec![1],
+        to: vec![2],
+        changes: vec![RowChange { row: row.clone(), version, state, content: vec![7] }],
+        progress: Some(SourceProgress { position: "0/9".into(), ..SourceProgress::default() }),
+        complete_to: 9,
+        settled_below: 8,
+    };
+    let step = SweepStep { session, version: 9, rows: vec![row], strays: vec![key()], last: true };
+    let change = ChangeSource { store, source, change: SourceChange::Sweep(step) };
+    [("ingest", CommandBody::Ingest(ingest)), ("change_source", CommandBody::ChangeSource(change))]
+}
+
+fn suspended(golden: &mut Golden) {
+    let (subject, scope) = (ObjectRef::new("user", "tom").unwrap(), SuspensionScope::Store(StoreId::DEFAULT));
+    let (origin, until) = (SourceName::new("crm").ok(), TimestampMs(77));
+    let terms =
+        SuspensionTerms { origin: origin.clone(), key: "oncall".into(), reason: "why".into(), until: Some(until) };
+    let terms = Arc::new(terms);
+    for (name, scope, change) in [
+        ("suspend", scope, SuspensionChange::Suspend(Arc::clone(&terms))),
+        ("resume", SuspensionScope::AllStores, SuspensionChange::Resume { origin }),
+        ("expire_suspensions", scope, SuspensionChange::Expire { until }),
+    ] {
+        golden
+            .record(name, &CommandBody::from(ChangeSuspensions { scope, subjects: [subject.clone()].into(), change }));
+    }
+    let start = SuspensionStart { index: Revision::new(5), time: TimestampMs(55) };
+    let (from, to) = (Revision::new(6), Some(Revision::new(9)));
+    golden.record("suspension", &Suspension { subject, scope, terms, start, from, to });
+}
+
+fn history(golden: &mut Golden) {
+    let write = WriteTuples {
+        store: StoreId::DEFAULT,
+        schema_revision: Revision::new(5),
+        preconditions: Vec::new(),
+        updates: Vec::new(),
+        metadata_json: String::new(),
+        request: None,
+    };
+    let change = Box::new(super::UndoTuples { of: Revision::new(6), planned_at: Revision::new(7), write }.into());
+    let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };
+    golden.record("authored_undo", &CommandBody::Authored(super::AuthoredChange { author, change }));
+}
+
+fn log_and_state(golden: &mut Golden) {
+    let entry = |payload| Entry { log_id: log_id(41), payload };
+    let modelled = modelled().map(|(name, change)| (name, CommandBody::Modelled(change)));
+    for (name, body) in bodies().into_iter().chain(modelled).chain(sourced()) {
+        let command = Command::new(7, TimestampMs(1234), Arc::new(body));
+        golden.record(name, &entry(EntryPayload::Normal(command)));
+    }
+    golden.record("source", &SourceState::new(Revision::new(5)));
+    golden.record("blank", &entry(EntryPayload::Blank));
+    golden.record("membership", &entry(EntryPayload::Membership(membership())));
+    golden.record("vote", &Vote::new_committed(3, 2));
+    golden.record("identity", &(0xfeed_u64, 3_u64));
+    let stored = StoredMembership::new(Some(log_id(40)), membership());
+    let state = AppliedState {
+        last: Some(log_id(41)),
+        membership: stored.clone(),
+        chain: [8; 32],
+        cluster_time: TimestampMs(55),
+        next_node_id: 4,
+        oldest_request: Some((Revision::new(9), TimestampMs(10))),
+        retired: BTreeSet::from([2, 9]),
+    };
+    golden.record("applied_state", &state);
+    golden.record("snapshot_meta", &SnapshotMeta { last_log_id: Some(log_id(41)), last_membership: stored });
+    let by_type = BTreeMap::from([(TypeName::new("payment").unwrap(), Floor::FullyConsistent)]);
+    let floors = Arc::new(Floors { version: Revision::new(6), by_type });
+    golden.record("floors", &BTreeMap::from([(StoreId::DEFAULT, floors)]));
+    let shadow = Arc::new(Shadow { since: Revision::new(6), trial: trial() });
+    golden.record("shadows", &BTreeMap::from([(StoreId::DEFAULT, shadow)]));
+    let RegisterPoint { instance, name, version, questions, lease_ms, key, .. } = point();
+    let (registered_at, given_up_at) = (Revision::new(6), Some(Revision::new(9)));
+    let store = StoreId::DEFAULT;
+    let point = PointRecord { store, name, version, questions, lease_ms, key, registered_at, given_up_at };
+    let setting = TypeEnforcementMode { mode: EnforcementMode::Shadow, share: "10%".parse().unwrap() };
+    let modes = EnforcementModes {
+        since: Revision::new(8),
+        by_type: BTreeMap::from([(TypeName::new("document").unwrap(), setting)]),
+    };
+    let modes = BTreeMap::from([(store, Arc::new(modes))]);
+    golden.record("points", &(BTreeMap::from([(instance, Arc::new(point))]), modes));
+}
+
+fn messages(golden: &mut Golden) {
+    let append = AppendEntriesRequest::<TypeConfig> {
+        vote: Vote::new_committed(3, 2),
+        prev_log_id: Some(log_id(40)),
+        entries: vec![Entry { log_id: log_id(41), payload: EntryPayload::Blank }],
+        leader_commit: Some(log_id(39)),
+    };
+    let hex = codec::encode(&append);
+    let back: AppendEntriesRequest<TypeConfig> = codec::decode(&hex).unwrap();
+    assert_eq!(codec::encode(&back), hex);
+    golden.record("append_entries", &Bytes(hex));
+    golden.record("admitted", &Bytes(codec::encode(&AdmitReply { lineage: 7, node_id: 4 })));
+    let promote = PromoteRequest { node_id: 4, address: address(), voter: true };
+    golden.record("promote_request", &Bytes(codec::encode(&promote)));
+    golden.record("not_leader", &Rejection::NotLeader { leader: Some((2, address())) });
+    golden.record("demote", &MemberChange::Demote { node_id: 3 });
+    golden.record("changed", &Ok::<_, MemberChangeError>(MemberChangeResult { leader: 2, term: 3, changed: true }));
+    golden.record("unknown", &MemberChangeError::Unknown("no answer".into()));
+    let forwarded =
+        ForwardedProposal { op_id: 7, traceparent: "00-aa-bb-01".into(), body: Arc::new(bodies()[0].1.clone()) };
+    golden.record("propose_many", &Bytes(codec::encode(&vec![forwarded])));
+    let awaited =
+        PointRequest::Await { store: StoreId::DEFAULT, at: Revision::new(6), patience: Duration::from_millis(900) };
+    golden.record("await_points", &Bytes(codec::encode(&awaited)));
+    let refused = Outcome::Refused(Refusal::KeyReused);
+    for (name, outcome) in [
+        ("done", Outcome::Done),
+        ("deleted", Outcome::Deleted { count: 2, partial: true }),
+        ("deleted_through", Outcome::DeletedThrough { count: 2, last: key() }),
+        ("admission", Outcome::Admitted { node_id: 4 }),
+        ("store_created", Outcome::StoreCreated { store: StoreId::new(2) }),
+        ("schema_kept", Outcome::SchemaKept { version: version() }),
+        ("point_registered", Outcome::PointRegistered { at: Revision::new(6) }),
+        ("refused", refused),
+    ] {
+        let applied = Applied { revision: Revision::new(41), outcome, repeated: false };
+        golden.record(name, &Attempt::Applied(applied));
+    }
+    let attempts = vec![
+        Attempt::GivenUp(ProposeError::Unknown("lost".into())),
+        Attempt::Rejected(Rejection::NotConfirmed("no quorum".into())),
+    ];
+    golden.record("proposed_many", &attempts);
+}
+
+/// Bytes of a record whose type has no equality.
+#[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+struct Bytes(Vec<u8>);
+
+#[test]
+fn what_the_version_before_feature_levels_wrote_is_read_and_written_the_same() {
+    let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
+    let lines = lines.filter_map(|line| line.split_once(' ')).collect();
+    let mut golden = Golden { lines, wrong: Vec::new() };
+    log_and_state(&mut golden);
+    history(&mut golden);
+    suspended(&mut golden);
+    messages(&mut golden);
+    assert!(golden.wrong.is_empty(), "these are other bytes than before:\n{}", golden.wrong.join("\n"));
+    assert!(golden.lines.is_empty(), "nothing is compared with {:?}", golden.lines.keys());
+}

@@ -1,0 +1,229 @@
+//! Retention of history: the leader decides what all nodes release, and each node removes it.
+//!
+//! The leader decides by its own monotonic clock and proposes a watermark; apply makes it the oldest readable revision,
+//! so a node's answer to an old zookie depends only on what it has applied. Each node removes the data on its own.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::model::Revision;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::{log_debug, log_error, log_info};
+use quorate_storage::store::{Collector, RocksStore, StateStore, StoreError};
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::leader::LeaderWatch;
+use crate::propose::{Attempt, Proposer};
+use crate::{AppliedMark, CommandBody};
+
+// The task that releases old history: every node records its progress, and the leader proposes.
+
+/// Time limit for one proposal before the next: a leader without a majority must not accumulate them.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The dependencies of the task.
+pub(crate) struct WatermarkTask {
+    pub(crate) options: HistoryOptions,
+    pub(crate) node_id: u64,
+    pub(crate) store: Arc<dyn StateStore>,
+    pub(crate) applied: watch::Receiver<AppliedMark>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) proposer: Arc<Proposer>,
+}
+
+impl WatermarkTask {
+    /// Runs as long as it is polled.
+    pub(crate) async fn run(self) {
+        let mut retention = Retention::new(self.options);
+        let mut ticks = tokio::time::interval(self.options.note_every());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let applied = self.applied.borrow().revision;
+            let oldest = retention.note(monotonic(), applied);
+            let leads = self.leader.current().is_some_and(|(leader, _)| leader == self.node_id);
+            if !leads {
+                continue;
+            }
+            match self.worthwhile(oldest) {
+                Ok(true) => self.propose(oldest).await,
+                Ok(false) => {}
+                Err(error) => log_error!(%error, "cannot check whether old history can be removed"),
+            }
+        }
+    }
+
+    /// Whether enough history can be released: an idle cluster must not fill its log with watermarks.
+    fn worthwhile(&self, oldest: Revision) -> Result<bool, StoreError> {
+        let current = self.store.oldest();
+        let enough = oldest.index().saturating_sub(current.index()) >= self.options.at_a_time();
+        Ok(enough && self.store.changed_within(current, oldest)?)
+    }
+
+    async fn propose(&self, oldest: Revision) {
+        let body = CommandBody::AdvanceWatermark { oldest };
+        // If it was not proposed, or has an unknown outcome, the next attempt replaces it.
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
+            Ok(Attempt::Applied(_)) => log_info!(%oldest, "history below this revision is no longer readable"),
+            Ok(Attempt::GivenUp(error)) => log_info!(%error, %oldest, "old history was not removed"),
+            Ok(Attempt::Rejected(_)) => log_debug!(%oldest, "old history was not removed: the leader changed"),
+            Err(_) => log_info!(%oldest, "old history was not removed: no majority confirmed it in time"),
+        }
+    }
+}
+
+// The task that removes history that is no longer readable, in steps, so that requests are not slowed down.
+
+/// The rest after a step, as a multiple of the step's duration: collection uses about a fifth of one core.
+const REST: u32 = 4;
+/// The longest rest. A step takes long where others keep the machine busy, and history would pile up while they do.
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
+/// The longest interval between checks, even if history is released rarely: each snapshot leaves small files, and each
+/// check merges them.
+const SELDOMEST: Duration = Duration::from_secs(15);
+
+/// Checks regularly whether there is something to remove. Runs as long as it is polled.
+pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
+    let mut collector = Collector::new(store);
+    let mut ticks = tokio::time::interval(look_every.min(SELDOMEST));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        loop {
+            let began = Instant::now();
+            let step = tokio::task::spawn_blocking(move || {
+                let more = collector.step();
+                (collector, more)
+            });
+            let more;
+            match step.await {
+                Ok(stepped) => (collector, more) = stepped,
+                Err(error) => {
+                    log_error!(%error, "this node does not remove old history any more until it is restarted");
+                    return;
+                }
+            }
+            match more {
+                Ok(true) => tokio::time::sleep((began.elapsed() * REST).min(LONGEST_REST)).await,
+                Ok(false) => break,
+                Err(error) => {
+                    log_error!(%error, "old history could not be removed; it is tried again later");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+// Decides which history may be released. Reads no clock: callers pass the time.
+//
+// A node regularly records how far it has applied. A state that it had applied before the retention time has been
+// followed by newer states ever since: no zookie below it was issued within that time. No wall clock is used, and no
+// other node's clock. The records are lost in a restart, which only delays the release.
+
+/// The number of notes in the retention time. History is released late by up to one such part.
+const NOTES: u32 = 10;
+/// Bounds of the time between two notes.
+const NOTE_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(600));
+
+/// How much history is kept. A state stays if either of the first two options requires it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryOptions {
+    /// How long a state stays readable after it was the newest.
+    pub retain: Duration,
+    /// The number of newest states that stay readable.
+    pub retain_entries: u64,
+    /// How long after its expiration a relationship is removed; `None` for never. The removal is a normal change, whose
+    /// history is kept.
+    pub remove_expired_after: Option<Duration>,
+}
+
+impl HistoryOptions {
+    /// The minimum number of states that are released at a time. A watermark is also a log entry, and counts among the
+    /// newest states: if each released one state, an idle cluster would continue until only watermarks were left.
+    pub(crate) fn at_a_time(&self) -> u64 {
+        (self.retain_entries / u64::from(NOTES)).max(1)
+    }
+
+    /// The time between two notes.
+    pub(crate) fn note_every(&self) -> Duration {
+        (self.retain / NOTES).clamp(NOTE_EVERY.0, NOTE_EVERY.1)
+    }
+}
+
+/// The record of how far a node had applied at which time.
+#[derive(Debug)]
+pub(crate) struct Retention {
+    options: HistoryOptions,
+    /// Oldest first, both parts increasing. At most the first is older than the retention time, so their number is
+    /// bounded by the interval between two.
+    notes: VecDeque<(Instant, Revision)>,
+}
+
+impl Retention {
+    pub(crate) fn new(options: HistoryOptions) -> Self {
+        Self { options, notes: VecDeque::new() }
+    }
+
+    /// Records that `applied` is the newest state at `now`, and returns the oldest state that must stay readable.
+    pub(crate) fn note(&mut self, now: Instant, applied: Revision) -> Revision {
+        // If nothing was applied in between, the older note is more useful.
+        if self.notes.back().is_none_or(|(_, last)| *last < applied) {
+            self.notes.push_back((now, applied));
+        }
+        let retain = self.options.retain;
+        let old_enough = |note: &(Instant, Revision)| now.saturating_duration_since(note.0) >= retain;
+        while self.notes.get(1).is_some_and(old_enough) {
+            self.notes.pop_front();
+        }
+        let by_time = self.notes.front().filter(|note| old_enough(note)).map_or(Revision::ZERO, |(_, at)| *at);
+        let by_number = Revision::new(applied.index().saturating_sub(self.options.retain_entries));
+        by_time.min(by_number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Notes every second; the oldest readable revision after each.
+    fn oldest(retain_s: u64, retain_entries: u64, applied: &[u64]) -> Vec<u64> {
+        let options =
+            HistoryOptions { retain: Duration::from_secs(retain_s), retain_entries, remove_expired_after: None };
+        let (mut retention, begin) = (Retention::new(options), Instant::now());
+        let noted = applied.iter().zip(0..);
+        noted.map(|(at, s)| retention.note(begin + Duration::from_secs(s), Revision::new(*at)).index()).collect()
+    }
+
+    #[test]
+    fn what_either_bound_demands_stays() {
+        for (retain_s, entries, applied, expected) in [
+            // By time alone: what was newest three seconds ago is the oldest that stays.
+            (3, 0, &[10, 20, 30, 40, 50, 60][..], &[0, 0, 0, 10, 20, 30][..]),
+            // The number holds it back, then the time does.
+            (3, 25, &[10, 20, 30, 40, 50, 60], &[0, 0, 0, 10, 20, 30]),
+            (3, 45, &[10, 20, 30, 40, 50, 60], &[0, 0, 0, 0, 5, 15]),
+            // A state that was the newest until a moment ago is as young as that, however long ago it was written.
+            (3, 0, &[10, 10, 10, 10, 10, 99, 99, 99, 99], &[0, 0, 0, 10, 10, 10, 10, 10, 99]),
+            (3, 1000, &[10, 10, 10, 10, 10, 99], &[0, 0, 0, 0, 0, 0]),
+        ] {
+            assert_eq!(oldest(retain_s, entries, applied), expected, "{retain_s} s, {entries} entries, {applied:?}");
+        }
+    }
+
+    #[test]
+    fn notes_are_bounded() {
+        let options = HistoryOptions { retain: Duration::from_secs(10), retain_entries: 0, remove_expired_after: None };
+        assert_eq!(options.note_every(), Duration::from_secs(1));
+        let (mut retention, begin) = (Retention::new(options), Instant::now());
+        for n in 1..1000 {
+            retention.note(begin + options.note_every() * n, Revision::new(u64::from(n)));
+            assert!(retention.notes.len() <= NOTES as usize + 1, "{}", retention.notes.len());
+        }
+        let day = HistoryOptions { retain: Duration::from_secs(86_400), ..options };
+        assert_eq!(day.note_every(), NOTE_EVERY.1);
+    }
+}

@@ -1,0 +1,116 @@
+//! A log without other nodes and without a disk, for a store that lives as long as a test. A command is applied
+//! directly, by the same rules as on every node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use openraft::EntryPayload;
+use openraft::impls::leader_id_std::LeaderId;
+use openraft::vote::RaftLeaderId;
+use parking_lot::Mutex;
+use quorate_core::model::SuspensionHistory;
+use quorate_runtime::clock::wall_clock;
+use quorate_storage::store::{StateStore, StoreError};
+use tokio::sync::watch;
+
+use crate::apply::{Applier, Apply, FloorTable, RunningShadows};
+use crate::codec;
+use crate::openraft_types::{Entry, LogId};
+use crate::propose::COMMAND_BYTES;
+use crate::{
+    Applied, AppliedMark, ChangeSuspensions, Command, CommandBody, FeatureLevel, Propose, ProposeError, RaiseLevel,
+    SupportedLevels,
+};
+
+/// The log, and the only writer of its store.
+pub struct InMemoryLog<S> {
+    applier: Mutex<Applier<S>>,
+    applied: watch::Sender<AppliedMark>,
+    floors: watch::Sender<Arc<FloorTable>>,
+    shadows: RunningShadows,
+}
+
+impl<S: StateStore> InMemoryLog<S> {
+    /// Opens a log that continues from the state in `store`, at the highest feature level that this program supports.
+    pub fn open(store: Arc<S>) -> Result<Self, StoreError> {
+        let applier = Applier::open(store)?;
+        let applied = watch::Sender::new(AppliedMark::of(applier.state()));
+        let floors = watch::Sender::new(Arc::clone(applier.floors()));
+        let shadows = RunningShadows::default();
+        shadows.follow(applier.shadows());
+        let log = Self { applier: Mutex::new(applier), applied, floors, shadows };
+        let to = SupportedLevels::of_this_program().highest;
+        if to > FeatureLevel::FIRST {
+            // Refused if the store already has that level.
+            let raise = CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() });
+            log.append(raise)
+                .map_err(|error| StoreError::Corrupt { place: "feature level", what: error.to_string() })?;
+        }
+        Ok(log)
+    }
+
+    /// Follows what is applied.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<AppliedMark> {
+        self.applied.subscribe()
+    }
+
+    /// The floors in force.
+    #[must_use]
+    pub fn floors(&self) -> Arc<FloorTable> {
+        Arc::clone(&self.floors.borrow())
+    }
+
+    /// The running shadows.
+    #[must_use]
+    pub fn shadows(&self) -> &RunningShadows {
+        &self.shadows
+    }
+
+    /// The suspensions.
+    #[must_use]
+    pub fn suspensions(&self) -> Arc<SuspensionHistory> {
+        Arc::clone(self.applier.lock().suspensions())
+    }
+
+    /// Ends the suspensions whose time is over, as the leader of a cluster would.
+    pub fn end_due_suspensions(&self) -> Result<(), ProposeError> {
+        while let Some(due) = ChangeSuspensions::due(&self.suspensions(), wall_clock()) {
+            self.append(due.into())?;
+        }
+        Ok(())
+    }
+
+    /// The feature level of its store.
+    #[must_use]
+    pub fn level(&self) -> FeatureLevel {
+        self.applier.lock().settings().level
+    }
+
+    fn append(&self, body: CommandBody) -> Result<Applied, ProposeError> {
+        let bytes = codec::encoded_bytes(&body);
+        if bytes > COMMAND_BYTES {
+            return Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES });
+        }
+        let mut applier = self.applier.lock();
+        let log_id =
+            LogId { leader_id: LeaderId::new(1, 1).to_committed(), index: applier.state().revision().index() + 1 };
+        let command = Command::new(rand::random(), wall_clock(), Arc::new(body));
+        let applied = applier.apply(&[Entry { log_id, payload: EntryPayload::Normal(command) }]);
+        let mut applied = applied.map_err(|error| ProposeError::Unknown(error.to_string()))?;
+        // Floors first: a reader at an index must find every floor that was set up to it.
+        self.floors.send_replace(Arc::clone(applier.floors()));
+        self.shadows.follow(applier.shadows());
+        self.applied.send_replace(AppliedMark::of(applier.state()));
+        applied.pop().ok_or_else(|| ProposeError::Unknown("an entry was applied without an answer".into()))
+    }
+}
+
+impl<S: StateStore> Propose for InMemoryLog<S> {
+    fn propose(&self, body: CommandBody, _: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        async move { self.append(body) }.boxed()
+    }
+}

@@ -1,0 +1,154 @@
+//! The current leader, as far as this node knows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use openraft::ServerState;
+use openraft::alias::WatchReceiverOf;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use quorate_runtime::telemetry::METRICS;
+use quorate_runtime::{log_info, log_warn};
+
+use crate::NodeAddress;
+use crate::network::Peers;
+use crate::openraft_types::{TypeConfig, Vote};
+
+/// Follows the leader. The result may be outdated when it is used; a node that no longer leads says so when asked.
+///
+/// Code that waits for a change here must also read the new values here: openraft updates its full metrics a moment
+/// later, so a reader of those could miss the change, and wait on.
+#[derive(Clone)]
+pub(crate) struct LeaderWatch {
+    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+}
+
+impl LeaderWatch {
+    pub(crate) fn new(metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>) -> Self {
+        Self { metrics }
+    }
+
+    /// Waits for the next change of the leader, the term or the members; `false` if there will be none.
+    pub(crate) async fn changed(&mut self) -> bool {
+        self.metrics.changed().await.is_ok()
+    }
+
+    /// Whether this node leads.
+    pub(crate) fn leads(&self) -> bool {
+        self.metrics.borrow_watched().state == ServerState::Leader
+    }
+
+    /// The term in which this node leads.
+    pub(crate) fn leads_in(&self) -> Option<u64> {
+        let metrics = self.metrics.borrow_watched();
+        (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
+    }
+
+    /// Whether this node leads, and is not the only member.
+    pub(crate) fn leads_others(&self) -> bool {
+        let metrics = self.metrics.borrow_watched();
+        metrics.state == ServerState::Leader && metrics.membership_config.membership().nodes().nth(1).is_some()
+    }
+
+    /// The ids of all members, including learners, in ascending order.
+    pub(crate) fn members(&self) -> Vec<u64> {
+        self.metrics.borrow_watched().membership_config.membership().nodes().map(|(id, _)| *id).collect()
+    }
+
+    /// The voters; two sets while one is replacing the other.
+    pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
+        self.metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
+    }
+
+    /// The address of a member; `None` if the node is not a member.
+    pub(crate) fn address_of(&self, node_id: u64) -> Option<NodeAddress> {
+        self.metrics.borrow_watched().membership_config.membership().get_node(&node_id).cloned()
+    }
+
+    /// Whether this node leads, and one set of voters is replacing another.
+    pub(crate) fn leads_half_changed(&self) -> bool {
+        let metrics = self.metrics.borrow_watched();
+        let joint = metrics.membership_config.membership().get_joint_config().len() > 1;
+        metrics.state == ServerState::Leader && joint
+    }
+
+    /// Keeps the members' addresses in `peers` up to date, for as long as the replica lives.
+    pub(crate) async fn tell_addresses(mut self, peers: Arc<Peers>) {
+        loop {
+            let addresses = {
+                let metrics = self.metrics.borrow_watched();
+                let members = metrics.membership_config.membership().nodes();
+                members.map(|(id, address)| (*id, address.peer.clone())).collect()
+            };
+            peers.learn(addresses);
+            if !self.changed().await {
+                return;
+            }
+        }
+    }
+
+    /// The leader's id and address.
+    pub(crate) fn current(&self) -> Option<(u64, NodeAddress)> {
+        let metrics = self.metrics.borrow_watched();
+        let leader = metrics.current_leader?;
+        let address = metrics.membership_config.membership().get_node(&leader)?.clone();
+        Some((leader, address))
+    }
+
+    /// The leader that this node follows, and the vote by which it leads; `None` where this node has no vote.
+    pub(crate) fn followed(&self) -> Option<(u64, NodeAddress, Vote)> {
+        let metrics = self.metrics.borrow_watched();
+        let follows = |leader: &u64| metrics.state == ServerState::Follower && *leader != metrics.id;
+        let leader = metrics.current_leader.filter(follows)?;
+        let address = metrics.membership_config.membership().get_node(&leader)?.clone();
+        Some((leader, address, metrics.vote))
+    }
+
+    /// Returns once this node knows another leader than the one with this id and address; otherwise never.
+    pub(crate) async fn another_than(&self, leader: u64, peer: &str) {
+        let mut watch = self.clone();
+        while watch.current().is_none_or(|(id, address)| id == leader && address.peer == peer) {
+            if !watch.changed().await {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Logs each change of the leader, for as long as the replica lives.
+    pub(crate) async fn log_changes(mut self, node_id: u64) {
+        let mut logged = None;
+        loop {
+            let (leader, term) = {
+                let metrics = self.metrics.borrow_watched();
+                (metrics.current_leader, metrics.vote.leader_id.term)
+            };
+            if logged != Some(leader) {
+                METRICS.leader_changes.inc();
+                match leader {
+                    Some(leader) if leader == node_id => log_info!(node_id, term, "this node leads"),
+                    Some(leader) => log_info!(node_id, leader, term, "this node follows"),
+                    None => log_warn!(node_id, term, "no leader is known"),
+                }
+                logged = Some(leader);
+            }
+            if self.metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits for a leader; `None` if there is none before `deadline`.
+    pub(crate) async fn wait(&self, deadline: Instant) -> Option<(u64, NodeAddress)> {
+        let mut metrics = self.metrics.clone();
+        loop {
+            if let Some(leader) = self.current() {
+                return Some(leader);
+            }
+            let changed = tokio::time::timeout_at(deadline.into(), metrics.changed()).await;
+            if !matches!(changed, Ok(Ok(()))) {
+                return self.current();
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Replication: everything between "this command should happen" and "it happened at this index, on every node".
+//!
+//! Reads downward: `replica` (one member of the cluster) → `propose` (→ `forward`), `read_index`, `members` →
+//! `network`, `state_machine` → `apply`, `log`, `snapshot` → `codec`. openraft's types stay inside this folder. It must
+//! not know evaluation or the public API.
+
+mod apply;
+mod blocking;
+mod cluster_clock;
+mod codec;
+mod commands;
+mod election;
+mod entry_record;
+mod overload;
+
+#[cfg(test)]
+mod storage_tests;
+
+mod expiration;
+mod flow_control;
+mod forward;
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod golden;
+mod graph_loader;
+mod history_retention;
+mod identity;
+mod recovery;
+
+mod feature_level;
+mod leader;
+mod log;
+mod log_retention;
+mod members;
+mod replication_lag;
+
+mod network;
+
+mod enforcement;
+mod propose;
+
+mod read_index;
+
+mod in_memory_log;
+mod openraft_types;
+mod replica;
+pub mod simulation;
+mod snapshot;
+mod sources;
+mod state_machine;
+mod status;
+mod suspension_expiry;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+pub use apply::{
+    ClusterSettings, FloorTable, PointRecord, PointTable, RunningShadows, Shadow, ShadowTable, SourceTable,
+};
+pub use apply::{last_noted, recall, timed_since};
+pub use codec::CodecError;
+pub use commands::command::{
+    ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
+    Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, WriteSchema, WriteTuples,
+};
+pub use commands::history::{AuthoredChange, UndoTuples};
+pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
+pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};
+pub use commands::results::{
+    CommandError, CounterRefusal, CreateStoreRefusal, DeleteRefusal, Deletion, DeletionResult, FloorRefusal, Proposal,
+    ProposalResult, RaiseRefusal, SchemaRefusal, WriteRefusal,
+};
+pub use commands::schema_versions::{
+    ChangeReleases, ReleaseChange, ReleaseRefusal, SetShadow, ShadowDefinition, ShadowRefusal, StartRollout,
+};
+pub use commands::suspensions::{ChangeSuspensions, SuspensionChange, TooManySuspensions};
+pub use enforcement::{
+    AwaitedRevisions, ChangePoints, Enforcement, EnforcementPoints, PointChange, PointConnection, PointRefusal,
+    PointState, RegisterPoint, RenewalResult, SharedDeliveryState,
+};
+pub use feature_level::{FeatureLevel, SupportedLevels};
+pub use history_retention::HistoryOptions;
+pub use in_memory_log::InMemoryLog;
+pub use log::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
+pub use members::{
+    AdmissionError, MemberChange, MemberChangeError, MemberChangeResult, request_admission, request_promotion,
+};
+pub use network::{Announcement, CallError, Connections, NodeRemoval, PeerServer, Rpc, Transport};
+pub use propose::Proposer;
+pub use propose::{Applied, Propose, ProposeError};
+pub use read_index::ReadIndex;
+pub use recovery::{BackupFiles, BackupState};
+pub use recovery::{
+    BackupInfo, LostMember, PreviousCluster, RestoreError, SurvivalReport, Survivor, SurvivorError, inspect_backup,
+    previous_clusters, restore,
+};
+pub use replica::Replica;
+pub use replica::ReplicaError;
+pub use replica::{NodeIdentity, ReplicaOptions};
+pub use snapshot::SnapshotProgress;
+pub use sources::{
+    ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
+    RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
+    SourceReport, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources, tombstones,
+    unapplied_rows, unsent_rows,
+};
+pub use state_machine::AppliedMark;
+pub use status::MemberReport;
+pub use status::{MemberStatus, ReplicaStatus, Role};
+#[cfg(any(test, feature = "testing"))]
+pub use testing::{apply_alone, floors_of, level_of, log_time_of, quick_replica, shadow_of, suspensions_of};

@@ -1,0 +1,646 @@
+//! openraft's log storage over the log database.
+//!
+//! Invariants (`L` is the log on disk):
+//! - `append` makes entries readable on return, and its callback runs only after an fsync that covers them.
+//! - `save_vote` and `truncate_after` return only after an fsync that covers them, and go through the same queue as
+//!   appends. Recording that a synced vote has won needs no fsync.
+//! - Votes, appends, truncations and purges reach the write-ahead log in the order in which openraft asked for them, so
+//!   that a crash keeps a prefix of that order.
+//! - `L` has no holes: a truncation is one range, a purge writes its mark and its range in one batch, and entries that
+//!   do not follow the last one are refused.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::{Stream, TryStreamExt, stream};
+use openraft::RaftLogReader;
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use parking_lot::Mutex;
+use quorate_runtime::log_warn;
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use super::flusher::LogCounters;
+use super::keys;
+use super::keys::Record;
+use super::rocks::RocksDevice;
+use crate::blocking;
+use crate::codec;
+use crate::codec::CodecError;
+use crate::entry_record::record_of;
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+
+/// Appends of so many bytes let other tasks continue on another thread: heartbeats must not wait for the disk.
+const LARGE_APPEND: usize = 64 << 10;
+
+impl LogStore {
+    async fn write_synced(&self, changes: Vec<LogChange>) -> io::Result<()> {
+        self.inner.device.write(changes)?;
+        let (done, synced) = oneshot::channel();
+        // The receiver is gone only when the node is shutting down.
+        self.inner.device.sync(Box::new(move |outcome| drop(done.send(outcome))));
+        synced.await.map_err(|_| io::Error::other("the log was closed while it was being synced"))?
+    }
+
+    pub(super) async fn put_synced<T: Serialize>(&self, record: Record, value: &T) -> io::Result<()> {
+        self.write_synced(vec![put_record(record, value)]).await
+    }
+
+    /// Turns an empty log into one that ended at `last` and was purged completely, on a node that has voted `vote`.
+    /// Synced.
+    pub(crate) async fn begin_after(&self, last: LogId, vote: Vote) -> io::Result<()> {
+        let records = vec![
+            put_record(Record::Purged, &last),
+            put_record(Record::Committed, &Some(last)),
+            put_record(Record::Vote, &vote),
+        ];
+        self.write_synced(records).await?;
+        *self.inner.vote.lock() = Some(vote);
+        *self.inner.end.lock() = Some(last.index + 1);
+        Ok(())
+    }
+
+    fn last_entry(&self) -> io::Result<Option<Entry>> {
+        let Some(value) = self.inner.device.last(&keys::entry(0), &keys::entries_end())? else { return Ok(None) };
+        codec::decode(&value)
+            .map(Some)
+            .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("last entry: {e}")))
+    }
+}
+
+pub(super) fn put_record<T: Serialize>(record: Record, value: &T) -> LogChange {
+    LogChange::Put { space: LogSpace::Records, key: keys::record(record).to_vec(), value: codec::encode(value) }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let last_purged_log_id: Option<LogId> = self.record(Record::Purged, "purge mark").map_err(io::Error::other)?;
+        let last_log_id = self.last_entry()?.map(|entry| entry.log_id()).or(last_purged_log_id);
+        Ok(LogState { last_purged_log_id, last_log_id })
+    }
+
+    async fn get_log_reader(&mut self) -> Self::LogReader {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let known = *self.inner.vote.lock();
+        // A record that this node's candidate won is no new promise, so it needs no fsync: without it, this is a node
+        // that gave the same vote and has heard nothing since. Entries of the new leader come after this record on
+        // disk.
+        match known.is_some_and(|known| vote.committed && known.leader_id == vote.leader_id) {
+            true => self.inner.device.write(vec![put_record(Record::Vote, vote)])?,
+            false => self.put_synced(Record::Vote, vote).await?,
+        }
+        // Published after the fsync: a reader never acts on a vote that a crash could undo.
+        *self.inner.vote.lock() = Some(*vote);
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        *self.inner.committed.lock() = Some(committed);
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        if let Some(committed) = *self.inner.committed.lock() {
+            return Ok(committed);
+        }
+        let committed: Option<Option<LogId>> =
+            self.record(Record::Committed, "committed mark").map_err(io::Error::other)?;
+        Ok(committed.flatten())
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + Send,
+        I::IntoIter: Send,
+    {
+        let (mut changes, mut appended) = (Vec::new(), Vec::new());
+        // Only a hint, which is not worth a write of its own.
+        changes.extend(self.inner.committed.lock().take().map(|committed| put_record(Record::Committed, &committed)));
+        let mut end = *self.inner.end.lock();
+        for entry in entries {
+            let index = entry.log_id().index;
+            if let Some(end) = end.filter(|end| *end != index) {
+                return Err(damaged(format!("entry {index} was to be appended, but the log ends before {end}")));
+            }
+            end = Some(index + 1);
+            let (key, value) = (keys::entry(entry.log_id().index).to_vec(), record_of(&entry).into_owned());
+            appended.push((entry, value.len()));
+            changes.push(LogChange::Put { space: LogSpace::Entries, key, value });
+        }
+        // With much data, the engine may stop its writers until earlier data is on disk.
+        if appended.iter().map(|(_, bytes)| bytes).sum::<usize>() < LARGE_APPEND {
+            self.inner.device.write(changes)?;
+        } else {
+            blocking::run(|| self.inner.device.write(changes))?;
+        }
+        *self.inner.end.lock() = end;
+        self.inner.counters.entries.fetch_add(appended.len() as u64, Ordering::Relaxed);
+        let mut recent = self.inner.recent.lock();
+        for (entry, bytes) in appended {
+            recent.push(entry, bytes);
+        }
+        drop(recent);
+        self.inner.device.sync(Box::new(move |outcome| callback.io_completed(outcome)));
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let first = last_log_id.map_or(0, |id| id.index + 1);
+        self.inner.recent.lock().truncate(first);
+        {
+            let mut end = self.inner.end.lock();
+            *end = end.map(|end| end.min(first));
+        }
+        // Synced, though the case is rare: if another leader's entries came back after a crash, they would contradict a
+        // snapshot that was installed meanwhile.
+        self.write_synced(vec![remove(&keys::entry(first), &keys::entries_end())]).await
+    }
+
+    async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        self.inner.recent.lock().purge(log_id.index);
+        {
+            let mut end = self.inner.end.lock();
+            *end = (*end).max(Some(log_id.index + 1));
+        }
+        let mark = put_record(Record::Purged, &log_id);
+        let end = keys::entry(log_id.index + 1);
+        self.inner.device.write(vec![mark, remove(&keys::entry(0), &end)])?;
+        self.inner.device.trim(&end);
+        Ok(())
+    }
+}
+
+pub(super) fn remove(from: &[u8], end: &[u8]) -> LogChange {
+    LogChange::RemoveEntries { from: from.to_vec(), end: end.to_vec() }
+}
+
+// The storage under the log: keys and values in key order, written in memory first and durable after a sync.
+//
+// The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
+// unsynced data in a crash.
+
+/// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
+pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Receives the key and the value of an entry.
+pub type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
+/// The keyspaces of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogSpace {
+    /// The entries, by index.
+    Entries,
+    /// The single records.
+    Records,
+}
+
+/// One change to a device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogChange {
+    /// Writes a value.
+    Put {
+        /// The keyspace.
+        space: LogSpace,
+        /// The key.
+        key: Vec<u8>,
+        /// The value.
+        value: Vec<u8>,
+    },
+    /// Removes the entries with keys in `from..end`.
+    RemoveEntries {
+        /// The first key.
+        from: Vec<u8>,
+        /// The key after the last one.
+        end: Vec<u8>,
+    },
+}
+
+/// Keys and values in key order.
+///
+/// Invariant: a crash leaves a prefix of the writes in the order in which they were made, each whole or not at all, and
+/// at least those that the last completed sync covered.
+pub trait LogDevice: Send + Sync + 'static {
+    /// Makes all changes at once. They can be read on return, but a crash may undo them until a sync has completed.
+    fn write(&self, changes: Vec<LogChange>) -> io::Result<()>;
+
+    /// Calls `done` after a sync that covers everything written so far. Callbacks run in the order of the calls.
+    fn sync(&self, done: Completion);
+
+    /// The value of a key.
+    fn get(&self, space: LogSpace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+
+    /// Frees the space of the entries below `end`, which were all removed and are no longer needed, when there is time.
+    /// Readable data does not change.
+    fn trim(&self, end: &[u8]) {
+        let _ = end;
+    }
+
+    /// Visits the entries with keys in `from..end` in order, until `visit` breaks.
+    fn scan(&self, from: &[u8], end: &[u8], visit: EntryVisitor<'_>) -> io::Result<()>;
+
+    /// The index after the last entry that a sync is known to have covered before this device was opened, if known. An
+    /// entry missing below it was lost; from there on, a crash may have removed entries legitimately.
+    fn synced_end(&self) -> Option<u64> {
+        None
+    }
+
+    /// The value of the last entry with a key in `from..end`.
+    fn last(&self, from: &[u8], end: &[u8]) -> io::Result<Option<Vec<u8>>>;
+}
+
+// Opens a log; defines its handle and its identity record.
+
+/// Why the log could not be opened or read.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// RocksDB failed.
+    #[error("{}", engine_problem(.0))]
+    Engine(#[from] rocksdb::Error),
+    /// The device failed.
+    #[error("log database: {0}")]
+    Device(#[from] io::Error),
+    /// A record does not decode.
+    #[error("the log is damaged: {what}: {source}")]
+    Record {
+        /// The name of the record.
+        what: &'static str,
+        /// The error.
+        source: CodecError,
+    },
+    /// The end of the log is missing.
+    #[error(
+        "the log is damaged: it ends at write {found}, but the disk had reported everything up to {synced} as written. This \
+         node cannot continue; move its data folder away, and join as a new node with an empty one"
+    )]
+    Lost {
+        /// The engine's number of the last write found.
+        found: u64,
+        /// The engine's number of the last synced write.
+        synced: u64,
+    },
+    /// Entries are missing in the middle.
+    #[error(
+        "the log is damaged: it has a hole before entry {index}, so the disk lost data that it had reported as written. This \
+         node cannot continue; move its data folder away, and join as a new node with an empty one"
+    )]
+    Hole {
+        /// The first entry after the gap.
+        index: u64,
+    },
+    /// The flush thread did not start.
+    #[error("log flush thread: {0}")]
+    Thread(io::Error),
+}
+
+/// What an error of the engine means for the log.
+fn engine_problem(error: &rocksdb::Error) -> String {
+    let is_damage = error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file");
+    if is_damage { format!("the log is damaged: {error}") } else { format!("log database: {error}") }
+}
+
+/// The log of one node. Cloning gives another handle to the same log.
+#[derive(Clone)]
+pub struct LogStore {
+    pub(super) inner: Arc<SharedLog>,
+}
+
+pub(super) struct SharedLog {
+    pub(super) device: Arc<dyn LogDevice>,
+    pub(super) counters: Arc<LogCounters>,
+    /// The vote as last written, so that readers need no look-up.
+    pub(super) vote: Mutex<Option<Vote>>,
+    /// The last entry known to be committed, if that is not written yet.
+    pub(super) committed: Mutex<Option<Option<LogId>>>,
+    /// The index of the next entry; `None` while the log never had one.
+    pub(super) end: Mutex<Option<u64>>,
+    /// The last entries. Changed together with the device, so that it never has entries that the log lacks.
+    pub(super) recent: Mutex<EntryCache>,
+}
+
+impl LogStore {
+    /// Opens or creates the log in `dir`. One process at a time.
+    pub fn open(dir: &Path) -> Result<Self, LogError> {
+        let counters = Arc::new(LogCounters::default());
+        let device = RocksDevice::open(dir, Arc::clone(&counters))?;
+        Self::over(Arc::new(device), counters)
+    }
+
+    /// Opens the log on `device`, which counts its syncs in `counters`.
+    pub(crate) fn over(device: Arc<dyn LogDevice>, counters: Arc<LogCounters>) -> Result<Self, LogError> {
+        let inner = SharedLog {
+            device,
+            counters,
+            vote: Mutex::new(None),
+            committed: Mutex::default(),
+            end: Mutex::default(),
+            recent: Mutex::default(),
+        };
+        let store = Self { inner: Arc::new(inner) };
+        *store.inner.vote.lock() = store.record(Record::Vote, "vote")?;
+        *store.inner.end.lock() = store.end_at_hole()?;
+        Ok(store)
+    }
+
+    /// Ends a log with a gap at that gap: a power cut removed entries that were not synced yet, but left some of the
+    /// later ones. Refuses a log that lacks synced entries: a node that continued from it would acknowledge, by its
+    /// last entry, entries that it does not have. Returns the index of the next entry, if the log ever had one.
+    fn end_at_hole(&self) -> Result<Option<u64>, LogError> {
+        let purged: Option<LogId> = self.record(Record::Purged, "purge mark")?;
+        let mut expected = purged.map(|id| id.index + 1);
+        let mut hole = None;
+        self.inner.device.scan(&keys::entry(0), &keys::entries_end(), &mut |key, _| {
+            let Some(index) = keys::index_of(key) else { return ControlFlow::Break(()) };
+            if let Some(missing) = expected.filter(|expected| *expected != index) {
+                hole = Some((missing, index));
+                return ControlFlow::Break(());
+            }
+            expected = Some(index + 1);
+            ControlFlow::Continue(())
+        })?;
+        let Some((missing, index)) = hole else { return Ok(expected) };
+        if self.inner.device.synced_end().is_none_or(|end| missing < end) {
+            return Err(LogError::Hole { index });
+        }
+        log_warn!(missing, index, "the log ends before entries that were not synced when the power failed");
+        // The hint may name an entry that is removed.
+        let hint = put_record(Record::Committed, &None::<LogId>);
+        self.inner.device.write(vec![remove(&keys::entry(missing), &keys::entries_end()), hint])?;
+        Ok(Some(missing))
+    }
+
+    /// Counters since the log was opened.
+    #[must_use]
+    pub fn counters(&self) -> Arc<LogCounters> {
+        Arc::clone(&self.inner.counters)
+    }
+
+    /// The identity of the log's owner, as the owner wrote it.
+    pub fn identity(&self) -> Result<Option<Vec<u8>>, LogError> {
+        self.record(Record::Identity, "identity")
+    }
+
+    /// Writes the identity of the log's owner, synced.
+    pub async fn write_identity(&self, identity: &[u8]) -> Result<(), LogError> {
+        Ok(self.put_synced(Record::Identity, &identity.to_vec()).await?)
+    }
+
+    pub(super) fn record<T: serde::de::DeserializeOwned>(
+        &self,
+        record: Record,
+        what: &'static str,
+    ) -> Result<Option<T>, LogError> {
+        let bytes = self.inner.device.get(LogSpace::Records, &keys::record(record))?;
+        let decoded = bytes.map(|bytes| codec::decode(&bytes)).transpose();
+        decoded.map_err(|source| LogError::Record { what, source })
+    }
+}
+
+// Reading the log: by replication, by apply, and at start-up.
+
+/// The size limit of a limited read, so that one replication message stays small.
+const READ_BYTES: usize = 2 << 20;
+
+impl LogStore {
+    /// Entries of `from..end`, in order; stops before the first that would exceed `bytes`, but never before the very
+    /// first.
+    pub(crate) fn read(&self, from: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
+        if let Some(entries) = self.inner.recent.lock().read(from, end, bytes) {
+            return Ok(entries);
+        }
+        let mut entries = Vec::new();
+        let mut size = 0;
+        let mut expected = None;
+        let mut take = |key: &[u8], value: &[u8]| {
+            let index = keys::index_of(key).ok_or_else(|| damaged("a key that is no index".into()))?;
+            if !entries.is_empty() && value.len() > bytes.saturating_sub(size) {
+                return Ok(ControlFlow::Break(()));
+            }
+            // The start of the range may have been purged; after its first entry a log has no gaps.
+            if expected.is_some_and(|expected| expected != index) {
+                return Err(damaged(format!("entry {index} follows a hole")));
+            }
+            expected = Some(index + 1);
+            entries.push(codec::decode(value).map_err(|error| damaged(format!("entry {index}: {error}")))?);
+            size += value.len();
+            Ok(ControlFlow::Continue(()))
+        };
+        let mut failure = None;
+        // Heartbeats must not wait for the disk.
+        blocking::run(|| {
+            self.inner.device.scan(&keys::entry(from), &keys::entry(end), &mut |key, value| {
+                take(key, value).unwrap_or_else(|error| {
+                    failure = Some(error);
+                    ControlFlow::Break(())
+                })
+            })
+        })?;
+        failure.map_or(Ok(entries), Err)
+    }
+}
+
+fn damaged(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the log is damaged: {what}"))
+}
+
+/// The first index of a range, and the one after its last.
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let from = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => index.saturating_add(1),
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    (from, end)
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry>, io::Error> {
+        let (from, end) = bounds(&range);
+        if from >= end { Ok(Vec::new()) } else { self.read(from, end, usize::MAX) }
+    }
+
+    /// In parts: after a restart, a node may have to apply far more than fits into memory.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
+    where
+        RB: RangeBounds<u64> + Clone + Debug + Send,
+    {
+        let (from, end) = bounds(&range);
+        let pieces = stream::try_unfold((self.clone(), from), move |(log, from)| async move {
+            if from >= end {
+                return Ok(None);
+            }
+            let piece = log.read(from, end, READ_BYTES)?;
+            let Some(last) = piece.last() else { return Ok(None) };
+            let next = last.log_id.index + 1;
+            Ok::<_, io::Error>(Some((stream::iter(piece.into_iter().map(Ok)), (log, next))))
+        });
+        Box::pin(pieces.try_flatten())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        if start >= end { Ok(Vec::new()) } else { self.read(start, end, READ_BYTES) }
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(*self.inner.vote.lock())
+    }
+}
+
+// The last entries of the log, in memory: each follower's replication and apply read them again right after they were
+// appended.
+
+/// The maximum number of kept entries.
+const MOST_ENTRIES: usize = 4096;
+/// The maximum size of their records, in bytes.
+const MOST_BYTES: usize = 4 << 20;
+
+/// The last entries of a log, without a gap up to its end; empty at first.
+#[derive(Default)]
+pub(super) struct EntryCache {
+    entries: VecDeque<(Entry, usize)>,
+    bytes: usize,
+}
+
+impl EntryCache {
+    /// Adds an appended `entry`, whose record has this many bytes.
+    pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
+        if self.entries.back().is_some_and(|(last, _)| last.log_id.index + 1 != entry.log_id.index) {
+            self.clear();
+        }
+        self.entries.push_back((entry, bytes));
+        self.bytes += bytes;
+        while self.entries.len() > MOST_ENTRIES || self.bytes > MOST_BYTES {
+            self.drop_first();
+        }
+    }
+
+    /// Removes the entries from `first` on, which were truncated.
+    pub(super) fn truncate(&mut self, first: u64) {
+        while self.entries.back().is_some_and(|(last, _)| last.log_id.index >= first) {
+            let (_, bytes) = self.entries.pop_back().expect("there is a last one");
+            self.bytes -= bytes;
+        }
+    }
+
+    /// Removes the entries up to `last`, which were purged.
+    pub(super) fn purge(&mut self, last: u64) {
+        while self.entries.front().is_some_and(|(first, _)| first.log_id.index <= last) {
+            self.drop_first();
+        }
+    }
+
+    /// The entries of `from..end`, up to `bytes` but at least one; `None` if some may be on disk only.
+    pub(super) fn read(&self, from: u64, end: u64, bytes: usize) -> Option<Vec<Entry>> {
+        let first = self.entries.front()?.0.log_id.index;
+        let at = usize::try_from(from.checked_sub(first)?).ok()?;
+        let wanted = usize::try_from(end.saturating_sub(from)).unwrap_or(usize::MAX);
+        let mut size = 0;
+        let mut read = Vec::new();
+        for (entry, length) in self.entries.iter().skip(at).take(wanted) {
+            size += length;
+            if size > bytes && !read.is_empty() {
+                break;
+            }
+            read.push(entry.clone());
+        }
+        Some(read)
+    }
+
+    fn drop_first(&mut self) {
+        if let Some((_, bytes)) = self.entries.pop_front() {
+            self.bytes -= bytes;
+        }
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_std::LeaderId;
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+    use crate::openraft_types::LogId;
+
+    fn entry(index: u64) -> Entry {
+        let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };
+        Entry { log_id, payload: EntryPayload::Blank }
+    }
+
+    fn indexes(recent: &EntryCache, from: u64, end: u64, bytes: usize) -> Option<Vec<u64>> {
+        let read = recent.read(from, end, bytes)?;
+        Some(read.iter().map(|entry| entry.log_id.index).collect())
+    }
+
+    fn of(range: std::ops::Range<u64>) -> EntryCache {
+        let mut recent = EntryCache::default();
+        for index in range {
+            recent.push(entry(index), 10);
+        }
+        recent
+    }
+
+    #[test]
+    fn what_is_not_there_as_a_whole_is_read_elsewhere() {
+        assert_eq!(indexes(&EntryCache::default(), 0, 9, 100), None);
+        let recent = of(5..10);
+        assert_eq!(indexes(&recent, 4, 9, 100), None);
+        assert_eq!(indexes(&recent, 5, 9, 100), Some(vec![5, 6, 7, 8]));
+        assert_eq!(indexes(&recent, 8, u64::MAX, 100), Some(vec![8, 9]));
+        assert_eq!(indexes(&recent, 10, 20, 100), Some(vec![]), "the log ends before");
+        assert_eq!(indexes(&recent, 5, 10, 11), Some(vec![5]), "one more would go past the bytes");
+        assert_eq!(indexes(&recent, 5, 10, 20), Some(vec![5, 6]));
+        assert_eq!(indexes(&recent, 5, 10, 0), Some(vec![5]), "never nothing where there is something");
+    }
+
+    #[test]
+    fn it_follows_the_log_when_that_is_cut_at_either_end_or_begins_anew() {
+        let mut recent = of(5..10);
+        recent.truncate(8);
+        assert_eq!(indexes(&recent, 5, 20, 100), Some(vec![5, 6, 7]));
+        recent.push(entry(8), 10);
+        recent.purge(6);
+        assert_eq!(indexes(&recent, 6, 20, 100), None);
+        assert_eq!(indexes(&recent, 7, 20, 100), Some(vec![7, 8]));
+        recent.push(entry(20), 10);
+        assert_eq!(indexes(&recent, 7, 30, 100), None, "what is in between is unknown");
+        assert_eq!(indexes(&recent, 20, 30, 100), Some(vec![20]));
+        recent.truncate(0);
+        assert_eq!((indexes(&recent, 20, 30, 100), recent.bytes), (None, 0));
+    }
+
+    #[test]
+    fn it_keeps_no_more_than_it_may() {
+        let recent = of(0..2 * MOST_ENTRIES as u64);
+        assert_eq!((recent.entries.len(), recent.bytes), (MOST_ENTRIES, 10 * MOST_ENTRIES));
+        let mut recent = of(0..10);
+        recent.push(entry(10), MOST_BYTES);
+        assert_eq!(indexes(&recent, 9, 20, 100), None);
+        assert_eq!(indexes(&recent, 10, 20, 100), Some(vec![10]));
+        recent.push(entry(11), MOST_BYTES + 1);
+        assert_eq!((recent.entries.len(), recent.bytes), (0, 0), "one that is too large for it is on disk");
+        assert_eq!(indexes(&recent, 11, 20, 100), None);
+    }
+}

@@ -1,0 +1,258 @@
+//! Decides how much of the log is kept behind a snapshot.
+//!
+//! Members that are slightly behind need the last entries that a snapshot covers. A member that catches up needs all
+//! entries after its own last one, or after the end of the snapshot that it is receiving: if those were purged, it
+//! would need another snapshot, and during constant writes yet another after that. So the leader keeps them until the
+//! member has caught up, as long as the log does not exceed its disk budget.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftMetrics;
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::{METRICS, PartLabels};
+use quorate_runtime::{log_info, log_warn};
+use tokio::sync::watch;
+
+use crate::openraft_types::TypeConfig;
+use crate::replication_lag::LogEndHistory;
+use crate::snapshot::SnapshotFolder;
+use crate::state_machine::Raft;
+
+/// Interval of the checks.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The log's size is measured at every n-th check.
+const MEASURE_EVERY: u32 = 10;
+/// Nothing is kept for a member that has not answered for this long.
+const GONE: Duration = Duration::from_secs(10);
+
+/// The snapshots that are being sent to other nodes, by receiver, with their last index.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<u64, u64>>);
+
+impl SnapshotTransfers {
+    /// Records that a snapshot up to `index` is being sent to `node_id`, until the returned value is dropped.
+    pub(crate) fn begin(self: &Arc<Self>, node_id: u64, index: u64) -> SnapshotTransfer {
+        self.0.lock().insert(node_id, index);
+        SnapshotTransfer { all: Arc::clone(self), node_id }
+    }
+}
+
+/// A snapshot that is being sent.
+pub(crate) struct SnapshotTransfer {
+    all: Arc<SnapshotTransfers>,
+    node_id: u64,
+}
+
+impl Drop for SnapshotTransfer {
+    fn drop(&mut self) {
+        self.all.0.lock().remove(&self.node_id);
+    }
+}
+
+/// The part of the log that is kept for a member that catches up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CatchUpRetention {
+    node_id: u64,
+    /// The last entry that the member does not need.
+    after: u64,
+    /// The disk space that the log uses, and its limit.
+    bytes: u64,
+    budget: u64,
+}
+
+impl std::fmt::Display for CatchUpRetention {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { node_id, after, bytes, budget } = self;
+        let (mib, most) = (bytes >> 20, budget >> 20);
+        if bytes > budget {
+            return write!(
+                f,
+                "node {node_id} is catching up and needs the log after entry {after}, which is not kept: the log has \
+                 {mib} MiB, and raft.keep_log_mib allows {most}"
+            );
+        }
+        write!(
+            f,
+            "the log after entry {after} is kept for node {node_id}, which is catching up; it has {mib} MiB of {most}"
+        )
+    }
+}
+
+/// Decides what is kept of a node's log behind a snapshot.
+pub(crate) struct LogRetention {
+    pub(crate) transfers: Arc<SnapshotTransfers>,
+    /// The disk budget of the log, in bytes, while more than usual is kept.
+    pub(crate) budget: u64,
+    /// The folder of the log.
+    pub(crate) dir: PathBuf,
+}
+
+/// A member that catches up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CatchUpNeed {
+    /// The last entry that the member does not need.
+    pub(crate) after: u64,
+    /// The time since the last question that it answered was sent.
+    pub(crate) silence: Duration,
+}
+
+impl LogRetention {
+    /// The member that needs the most of the log now; `None` if the log has exceeded its budget.
+    pub(crate) fn need(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<CatchUpNeed> {
+        let purged = metrics.purged.as_ref().map_or(0, |id| id.index);
+        let (node_id, after) = needed(&catching_up(metrics), &self.transfers.0.lock(), purged)?;
+        let need = CatchUpNeed { after, silence: silence(metrics, node_id)? };
+        (size_of(&self.dir) <= self.budget).then_some(need)
+    }
+}
+
+/// Purges the log of one node, and triggers a failed snapshot again.
+pub(crate) struct LogPurger {
+    pub(crate) raft: Raft,
+    pub(crate) log: Arc<LogRetention>,
+    pub(crate) snapshots: Arc<SnapshotFolder>,
+    /// The number of entries that are always kept behind a snapshot.
+    pub(crate) entries: u64,
+    /// Publishes the member for which more is kept.
+    pub(crate) kept: watch::Sender<Option<CatchUpRetention>>,
+}
+
+impl LogPurger {
+    /// Runs as long as the replica lives.
+    pub(crate) async fn run(self) {
+        let (mut looks, mut bytes, mut ends) = (0_u32, 0, LogEndHistory::default());
+        loop {
+            if looks.is_multiple_of(MEASURE_EVERY) {
+                bytes = size_of(&self.log.dir);
+                METRICS.store_bytes.get_or_create(&PartLabels { part: "log" }).set(gauge(bytes));
+                measure_disk(&self.log.dir);
+            }
+            looks = looks.wrapping_add(1);
+            let now = monotonic();
+            let (ordinary, purged, needed) = {
+                let metrics = self.raft.metrics();
+                let metrics = metrics.borrow_watched();
+                let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
+                let (snapshot, purged) = (index(&metrics.snapshot), index(&metrics.purged));
+                match &metrics.replication {
+                    Some(matched) => {
+                        ends.note(now, metrics.last_log_index.unwrap_or(0));
+                        let others = matched.iter().filter(|(id, _)| **id != metrics.id);
+                        // A member that has not answered yet is not known to have anything.
+                        let known = others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index)));
+                        ends.tell(now, &known.collect());
+                    }
+                    None => ends.forget(),
+                }
+                let needed = needed(&catching_up(&metrics), &self.log.transfers.0.lock(), purged);
+                (snapshot.saturating_sub(self.entries), purged, needed.filter(|(_, after)| *after < snapshot))
+            };
+            let kept = needed.filter(|(_, after)| *after < ordinary);
+            let kept = kept.map(|(node_id, after)| CatchUpRetention { node_id, after, bytes, budget: self.log.budget });
+            let upto = kept.as_ref().filter(|kept| kept.bytes <= kept.budget).map_or(ordinary, |kept| kept.after);
+            self.tell(kept);
+            if upto > purged && self.raft.trigger().purge_log(upto).await.is_err() {
+                return;
+            }
+            if self.snapshots.making().is_due(now) && self.raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn tell(&self, kept: Option<CatchUpRetention>) {
+        self.kept.send_if_modified(|known| {
+            let whom =
+                |kept: &Option<CatchUpRetention>| kept.as_ref().map(|kept| (kept.node_id, kept.bytes > kept.budget));
+            if whom(known) != whom(&kept) {
+                match &kept {
+                    Some(kept) if kept.bytes > kept.budget => log_warn!("{kept}"),
+                    Some(kept) => log_info!("{kept}"),
+                    None => log_info!("no member needs old log entries any more"),
+                }
+            }
+            let changed = *known != kept;
+            *known = kept;
+            changed
+        });
+    }
+}
+
+/// The members that answer this leader, with the last index that each is known to have.
+fn catching_up(metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<u64, u64> {
+    let Some(matched) = &metrics.replication else { return BTreeMap::new() };
+    let answers = |id: u64| silence(metrics, id).is_some_and(|silence| silence < GONE);
+    let others = matched.iter().filter(|(id, _)| **id != metrics.id && answers(**id));
+    others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index))).collect()
+}
+
+/// The time since this leader sent the last question that the member has answered.
+fn silence(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<Duration> {
+    let heard = metrics.heartbeat.as_ref()?.get(&node_id).copied().flatten()?;
+    Some(heard.elapsed())
+}
+
+/// The member that needs the most of the log, and the last entry that it does not need. A member whose next entry is
+/// already purged gets the newest snapshot, and needs nothing else until that is being sent.
+fn needed(members: &BTreeMap<u64, u64>, transfers: &BTreeMap<u64, u64>, purged: u64) -> Option<(u64, u64)> {
+    let needs = members.iter().filter_map(|(id, matched)| match transfers.get(id) {
+        Some(end) => Some((*id, *end.max(matched))),
+        None => (*matched >= purged).then_some((*id, *matched)),
+    });
+    needs.min_by_key(|(_, after)| *after)
+}
+
+/// The size of the files in a folder; 0 if it does not exist, as in a simulation.
+fn size_of(dir: &Path) -> u64 {
+    let Ok(entries) = fs::read_dir(dir) else { return 0 };
+    entries.filter_map(|entry| entry.ok()?.metadata().ok()).filter(fs::Metadata::is_file).map(|file| file.len()).sum()
+}
+
+/// Updates the metrics of the disk with this folder; not in a simulation, which has none.
+fn measure_disk(dir: &Path) {
+    let Ok(disk) = rustix::fs::statvfs(dir) else { return };
+    for (part, blocks) in [("free", disk.f_bavail), ("total", disk.f_blocks)] {
+        METRICS.disk_bytes.get_or_create(&PartLabels { part }).set(gauge(blocks.saturating_mul(disk.f_frsize)));
+    }
+}
+
+fn gauge(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_space_on_a_disk_is_shown() {
+        let dir = tempfile::tempdir().unwrap();
+        measure_disk(dir.path());
+        let shown = |part| METRICS.disk_bytes.get_or_create(&PartLabels { part }).get();
+        assert!(0 < shown("free") && shown("free") <= shown("total"), "{} of {}", shown("free"), shown("total"));
+    }
+
+    #[test]
+    fn what_is_on_its_way_is_followed_by_the_log_that_comes_after_it() {
+        let transfers = Arc::new(SnapshotTransfers::default());
+        let members = |matched: &[(u64, u64)]| matched.iter().copied().collect::<BTreeMap<u64, u64>>();
+        let needed = |matched: &[(u64, u64)], purged| needed(&members(matched), &transfers.0.lock(), purged);
+        assert_eq!(needed(&[], 0), None);
+        assert_eq!(needed(&[(2, 900), (3, 500)], 100), Some((3, 500)));
+        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((2, 900)), "what it needs is gone, and a snapshot comes");
+        let under_way = transfers.begin(3, 700);
+        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((3, 700)));
+        assert_eq!(needed(&[(2, 900), (3, 800)], 100), Some((3, 800)), "it went on since");
+        assert_eq!(needed(&[(2, 900)], 100), Some((2, 900)), "it does not answer any more");
+        drop(under_way);
+        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((2, 900)));
+    }
+}

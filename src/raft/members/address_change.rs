@@ -1,0 +1,95 @@
+//! A member that restarts at another address reports it to the cluster by itself.
+//!
+//! Members know each other by the addresses in the membership. A member that moved can still reach the others, but they
+//! cannot reach it; so it asks the leader to store its new address. The leader first checks that the member answers
+//! there: a wrong setting must not cut off a member that was reachable before.
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::{log_info, log_warn};
+
+use super::change::MemberChangeError;
+use super::join::{JoinRequest, request_promotion};
+use crate::NodeAddress;
+use crate::leader::LeaderWatch;
+use crate::network::{MessageKind, Rpc};
+use crate::replica::Replica;
+
+/// Time limit for one attempt.
+const ATTEMPT: Duration = Duration::from_secs(5);
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Time limit for an answer from the new address.
+const LOOK: Duration = Duration::from_secs(3);
+
+impl Replica {
+    /// Keeps the cluster informed that this node is reached at `address`, for as long as the replica lives.
+    pub(crate) async fn keep_address(replica: Weak<Self>, mut leader: LeaderWatch, address: NodeAddress) {
+        let mut told = None;
+        loop {
+            let Some(now) = replica.upgrade() else { return };
+            if now.is_known_elsewhere(&address) && !*now.removed().borrow() {
+                match now.tell_address(&address).await {
+                    Ok(()) => {
+                        log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new \
+                                                                                        address")
+                    }
+                    Err(why) if told.as_ref() == Some(&why) => {}
+                    Err(why) => {
+                        log_warn!(%why, peer = %address.peer, "the cluster does not know this node's new address \
+                                                                    yet");
+                        told = Some(why);
+                    }
+                }
+                drop(now);
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            drop(now);
+            told = None;
+            if !leader.changed().await {
+                return;
+            }
+        }
+    }
+
+    /// Whether this node is a member with another address.
+    fn is_known_elsewhere(&self, address: &NodeAddress) -> bool {
+        self.leader().address_of(self.node_id()).is_some_and(|known| known != *address)
+    }
+
+    async fn tell_address(&self, address: &NodeAddress) -> Result<(), String> {
+        let membership = self.membership();
+        if membership.leads {
+            let levels = self.peers().announcement().levels;
+            let me = JoinRequest { node_id: membership.me, address: address.clone(), voter: false, levels };
+            return self.promote_here(me).await.map_err(|error| error.to_string());
+        }
+        let metrics = self.metrics();
+        let members = metrics.membership_config.membership().nodes();
+        let others: Vec<String> =
+            members.filter(|(id, _)| **id != membership.me).map(|(_, address)| address.peer.clone()).collect();
+        if others.is_empty() {
+            return Err("this node is alone, and does not lead yet".to_owned());
+        }
+        // A voter keeps its vote.
+        request_promotion(self, &others, address.clone(), false, monotonic() + ATTEMPT).await
+    }
+
+    /// On the leader: changes the address of `node_id` to `address`, where it must answer.
+    pub(super) async fn move_member(&self, node_id: u64, address: NodeAddress) -> Result<(), MemberChangeError> {
+        if node_id != self.node_id() {
+            // Any answer proves that it is that node: an envelope names its recipient.
+            let looked =
+                self.peers().call(Rpc::ReadIndex, &address.peer, node_id, MessageKind::ReadIndex, Vec::new(), LOOK);
+            if let Err(error) = looked.await {
+                return Err(MemberChangeError::NotThere { node_id, why: error.to_string() });
+            }
+        }
+        self.commit(ChangeMembers::SetNodes(BTreeMap::from([(node_id, address)]))).await.map(drop)
+    }
+}

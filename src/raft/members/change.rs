@@ -1,0 +1,311 @@
+//! The changes to the members of a cluster, and their results. Sent between nodes, so variants are appended.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::model::{Error, ErrorCode};
+use serde::{Deserialize, Serialize};
+
+use crate::{FeatureLevel, NodeAddress, SupportedLevels};
+
+/// A change to the members, or of the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// Make another voter the leader: the given one, or the one with the most of the log.
+    TransferLeader {
+        /// The next leader.
+        to: Option<u64>,
+    },
+    /// Give a learner a vote, once it has caught up.
+    Promote {
+        /// The node.
+        node_id: u64,
+    },
+    /// Make a voter a learner that keeps all its data.
+    Demote {
+        /// The node.
+        node_id: u64,
+    },
+    /// Remove a member. Its id is never used again.
+    Remove {
+        /// The node.
+        node_id: u64,
+    },
+    /// Raise the feature level, for good.
+    RaiseLevel {
+        /// The new level.
+        to: FeatureLevel,
+    },
+}
+
+/// The requested state is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberChangeResult {
+    /// The current leader.
+    pub leader: u64,
+    /// Its term.
+    pub term: u64,
+    /// Whether anything had to be changed for it.
+    pub changed: bool,
+}
+
+/// Why a change was not made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum MemberChangeError {
+    /// The node that received the request does not lead; it did nothing.
+    #[error("nothing was changed: no leader could be reached in time; is a majority of the voters up?")]
+    NotLeader {
+        /// The leader, as far as it is known.
+        leader: Option<(u64, NodeAddress)>,
+    },
+    /// Another change is under way.
+    #[error("nothing was changed: another change to the members is under way; wait until it is done")]
+    Busy,
+    /// No member has this id.
+    #[error(
+        "nothing was changed: node {node_id} is not a member of this cluster; `quorate cluster status` lists the members"
+    )]
+    UnknownNode {
+        /// The node.
+        node_id: u64,
+    },
+    /// A learner cannot lead.
+    #[error("nothing was changed: node {node_id} is a learner, but only a voter can lead; promote it first")]
+    NotVoter {
+        /// The node.
+        node_id: u64,
+    },
+    /// The leader is the only voter.
+    #[error(
+        "nothing was changed: the leader is the only voter, so no other node can lead; join or promote another one \
+         first"
+    )]
+    NoOtherVoter,
+    /// The node has not answered the leader lately.
+    #[error(
+        "nothing was changed: node {node_id} does not answer the leader; start it, or repair the network, and try again"
+    )]
+    NotAnswering {
+        /// The node.
+        node_id: u64,
+    },
+    /// The node lacks too many log entries.
+    #[error(
+        "nothing was changed: node {node_id} is {entries} log entries behind; wait until `quorate cluster status` shows that \
+         it has caught up, and try again"
+    )]
+    Behind {
+        /// The node.
+        node_id: u64,
+        /// The number of entries that it lacks.
+        entries: u64,
+    },
+    /// The pending writes did not finish, so the leader stayed the leader.
+    #[error("nothing was changed: open writes did not finish within {waited:?}; is a majority of the voters up?")]
+    NotDrained {
+        /// The time waited.
+        waited: Duration,
+    },
+    /// Leadership moved to another node than the requested one.
+    #[error("node {leader} leads now, not the requested node {node_id}; repeat the request if that matters")]
+    AnotherLeads {
+        /// The requested node.
+        node_id: u64,
+        /// The leader.
+        leader: u64,
+    },
+    /// It would leave voters without a majority that answers, and nothing could be committed any more.
+    #[error(
+        "nothing was changed: of the voters {voters:?} only {answering:?} answer, which is no majority; start the others, or \
+         remove those that are gone, and try again"
+    )]
+    QuorumAtRisk {
+        /// The voters before the change, or after it.
+        voters: BTreeSet<u64>,
+        /// Those of them that answer.
+        answering: BTreeSet<u64>,
+    },
+    /// A cluster needs at least one voter.
+    #[error("nothing was changed: it is the only voter; join or promote another node first")]
+    LastVoter,
+    /// The node was removed before.
+    #[error(
+        "nothing was changed: node {node_id} was removed, and ids are never used again; move its data folder away, and \
+         join it as a new node with an empty one"
+    )]
+    Removed {
+        /// The node.
+        node_id: u64,
+    },
+    /// The leader lost leadership half way; the next leader continues on request.
+    #[error("the change has begun but is not finished; repeat the request")]
+    Interrupted,
+    /// The change was begun, and it is not known whether it took effect.
+    #[error(
+        "the outcome of the change is unknown ({0}); see `quorate cluster status`, and repeat the request, which is safe"
+    )]
+    Unknown(String),
+    /// A member, or a joining node, runs a program that does not support the level.
+    #[error(
+        "nothing was changed: node {node_id} runs a version that supports feature levels {supported}, but not {level}; \
+         start another version on it"
+    )]
+    LevelUnsupported {
+        /// The node.
+        node_id: u64,
+        /// The levels that it supports.
+        supported: SupportedLevels,
+        /// The level that it must support.
+        level: FeatureLevel,
+    },
+    /// The cluster is above the requested level.
+    #[error("nothing was changed: the cluster is at feature level {level}, which cannot be lowered")]
+    LevelPassed {
+        /// The cluster's level.
+        level: FeatureLevel,
+    },
+    /// A member reports an address at which it does not answer.
+    #[error(
+        "nothing was changed: node {node_id} reports a new address, but does not answer there ({why}); see \
+         `peer.advertise`"
+    )]
+    NotThere {
+        /// The node.
+        node_id: u64,
+        /// The error at that address.
+        why: String,
+    },
+    /// The leader runs a version that does not know this change. Reported by the node that asked the leader.
+    #[error(
+        "nothing was changed: the leader, node {leader}, runs a version that does not support this change; upgrade it, \
+         and repeat the request"
+    )]
+    LeaderTooOld {
+        /// The leader.
+        leader: u64,
+    },
+    /// The other voters are too far away from the node for it to stay the leader.
+    #[error("nothing was changed: node {node_id} reports that it could not lead: {why}")]
+    CannotLead {
+        /// The node.
+        node_id: u64,
+        /// The reason that it reports.
+        why: String,
+    },
+}
+
+impl MemberChangeError {
+    /// Whether the same change should soon be requested again. Once it was `begun`, also if another change is under
+    /// way: the next leader may be busy finishing this one.
+    pub(super) fn passes(&self, begun: bool) -> bool {
+        match self {
+            Self::NotLeader { .. } | Self::Interrupted => true,
+            Self::Busy => begun,
+            Self::UnknownNode { .. }
+            | Self::NotVoter { .. }
+            | Self::NoOtherVoter
+            | Self::NotAnswering { .. }
+            | Self::Behind { .. }
+            | Self::NotDrained { .. }
+            | Self::AnotherLeads { .. }
+            | Self::QuorumAtRisk { .. }
+            | Self::LastVoter
+            | Self::Removed { .. }
+            | Self::LevelUnsupported { .. }
+            | Self::LevelPassed { .. }
+            | Self::NotThere { .. }
+            | Self::LeaderTooOld { .. }
+            | Self::CannotLead { .. }
+            | Self::Unknown(_) => false,
+        }
+    }
+
+    /// Rewords the error for a change that was begun before, so that it does not claim that nothing was changed.
+    #[must_use]
+    pub(super) fn once_begun(self) -> Self {
+        match self {
+            Self::NotLeader { .. }
+            | Self::Busy
+            | Self::UnknownNode { .. }
+            | Self::NotVoter { .. }
+            | Self::NoOtherVoter
+            | Self::NotAnswering { .. }
+            | Self::Behind { .. }
+            | Self::NotDrained { .. }
+            | Self::QuorumAtRisk { .. }
+            | Self::LastVoter
+            | Self::Removed { .. }
+            | Self::LevelUnsupported { .. }
+            | Self::LevelPassed { .. }
+            | Self::NotThere { .. }
+            | Self::LeaderTooOld { .. }
+            | Self::CannotLead { .. }
+            | Self::Interrupted => Self::Interrupted,
+            known @ (Self::AnotherLeads { .. } | Self::Unknown(_)) => known,
+        }
+    }
+}
+
+impl From<MemberChangeError> for Error {
+    fn from(error: MemberChangeError) -> Self {
+        let code = match &error {
+            MemberChangeError::NotLeader { .. } | MemberChangeError::NotDrained { .. } => ErrorCode::Unavailable,
+            MemberChangeError::Busy => ErrorCode::MembersBusy,
+            MemberChangeError::UnknownNode { .. } => ErrorCode::UnknownNode,
+            MemberChangeError::NotVoter { .. }
+            | MemberChangeError::NoOtherVoter
+            | MemberChangeError::Removed { .. }
+            | MemberChangeError::LevelUnsupported { .. }
+            | MemberChangeError::LevelPassed { .. }
+            | MemberChangeError::LeaderTooOld { .. }
+            | MemberChangeError::CannotLead { .. } => ErrorCode::WrongState,
+            MemberChangeError::QuorumAtRisk { .. } | MemberChangeError::LastVoter => ErrorCode::QuorumAtRisk,
+            MemberChangeError::NotAnswering { .. }
+            | MemberChangeError::Behind { .. }
+            | MemberChangeError::NotThere { .. } => ErrorCode::NodeBehind,
+            MemberChangeError::AnotherLeads { .. } => ErrorCode::AnotherLeads,
+            MemberChangeError::Interrupted | MemberChangeError::Unknown(_) => ErrorCode::OutcomeUnknown,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_begun_is_neither_given_up_nor_called_unchanged() {
+        let (node_id, voters) = (2, BTreeSet::from([1, 2]));
+        let unknown = MemberChangeError::Unknown("no answer".into());
+        let (supported, level) = (SupportedLevels::UNANNOUNCED, FeatureLevel::LOCALITIES);
+        // An error, whether the change is asked for again: at first, and once it was begun.
+        let cases = [
+            (MemberChangeError::NotLeader { leader: None }, true, true),
+            (MemberChangeError::Interrupted, true, true),
+            (MemberChangeError::Busy, false, true),
+            (MemberChangeError::UnknownNode { node_id }, false, false),
+            (MemberChangeError::NotVoter { node_id }, false, false),
+            (MemberChangeError::NoOtherVoter, false, false),
+            (MemberChangeError::NotAnswering { node_id }, false, false),
+            (MemberChangeError::Behind { node_id, entries: 7 }, false, false),
+            (MemberChangeError::NotDrained { waited: Duration::ZERO }, false, false),
+            (MemberChangeError::AnotherLeads { node_id, leader: 3 }, false, false),
+            (MemberChangeError::QuorumAtRisk { answering: voters.clone(), voters }, false, false),
+            (MemberChangeError::LastVoter, false, false),
+            (MemberChangeError::Removed { node_id }, false, false),
+            (MemberChangeError::LevelUnsupported { node_id, supported, level }, false, false),
+            (MemberChangeError::LevelPassed { level }, false, false),
+            (MemberChangeError::NotThere { node_id, why: "nobody".into() }, false, false),
+            (MemberChangeError::LeaderTooOld { leader: 3 }, false, false),
+            (MemberChangeError::CannotLead { node_id, why: "too far".into() }, false, false),
+            (unknown, false, false),
+        ];
+        for (error, at_first, once_begun) in cases {
+            assert_eq!((error.passes(false), error.passes(true)), (at_first, once_begun), "{error}");
+            let unchanged = error.to_string().starts_with("nothing was changed");
+            let expected = if unchanged { MemberChangeError::Interrupted } else { error.clone() };
+            assert_eq!(error.once_begun(), expected);
+        }
+    }
+}

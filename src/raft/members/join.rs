@@ -1,0 +1,259 @@
+//! Joining: the node gets an id that was never used, becomes a learner, and then a voter, unless it should stay a
+//! learner.
+//!
+//! The leader makes the changes one at a time, and refuses those that would lose the quorum. A joining node can be
+//! interrupted at any point and ask again: its id is reserved once and kept on its disk, and completed steps are not
+//! repeated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::ChangeMembers;
+use quorate_core::model::{Error, ErrorCode};
+use quorate_runtime::clock::monotonic;
+
+use super::change::MemberChangeError;
+use crate::network::{
+    AdmitReply, AdmitRequest, Announcement, CallError, MessageKind, PeerIdentity, Peers, PromoteRequest, Rejection,
+    Rpc, Transport,
+};
+use crate::replica::{NodeIdentity, Replica};
+use crate::{NodeAddress, SnapshotProgress, SupportedLevels, codec};
+
+/// Time limit for one request to a member. Catching up may take longer; the request is then repeated.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause between two requests.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time limit for the leader to wait for a node to catch up before it reports an error; the node asks again.
+const CATCH_UP: Duration = Duration::from_secs(20);
+
+/// A node that asks to become a member.
+pub(crate) struct JoinRequest {
+    /// The id reserved for it.
+    pub(crate) node_id: u64,
+    /// Its addresses.
+    pub(crate) address: NodeAddress,
+    /// Whether it wants a vote.
+    pub(crate) voter: bool,
+    /// The feature levels that its program supports.
+    pub(crate) levels: SupportedLevels,
+}
+
+/// Why a node was not admitted. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AdmissionError {
+    /// Another member has the address of this node.
+    #[error("nothing was changed: {0}")]
+    AddressTaken(String),
+    /// No member admitted the node; the text has each one's reason.
+    #[error("nothing was changed: no member admitted this node: {0}")]
+    NotAdmitted(String),
+}
+
+impl From<AdmissionError> for Error {
+    fn from(error: AdmissionError) -> Self {
+        let code = match error {
+            AdmissionError::AddressTaken(_) => ErrorCode::WrongState,
+            AdmissionError::NotAdmitted(_) => ErrorCode::Unavailable,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// Asks the members at `addresses`, in order, to admit a node that will be reached at `address`.
+pub async fn request_admission(
+    transport: Arc<dyn Transport>,
+    addresses: &[String],
+    address: NodeAddress,
+    announcement: Announcement,
+) -> Result<NodeIdentity, AdmissionError> {
+    // The joining node belongs to no cluster yet.
+    let peers = Peers::new(PeerIdentity { lineage: 0, node_id: 0 }, announcement, transport);
+    let mut failures = Vec::new();
+    for member in addresses {
+        let payload = codec::encode(&AdmitRequest { address: address.clone() });
+        let reply = match peers.call(Rpc::Admit, member, 0, MessageKind::Admit, payload, REQUEST_TIMEOUT).await {
+            Ok(reply) => reply,
+            // Every other member would give the same answer.
+            Err(CallError::AddressTaken { reason }) => return Err(AdmissionError::AddressTaken(reason)),
+            Err(error) => {
+                failures.push(error.to_string());
+                continue;
+            }
+        };
+        let answer: Result<Result<AdmitReply, String>, _> = codec::decode(&reply);
+        match answer {
+            Ok(Ok(AdmitReply { lineage, node_id })) => return Ok(NodeIdentity { lineage, node_id }),
+            Ok(Err(reason)) => failures.push(format!("{member}: {reason}")),
+            Err(error) => failures.push(format!("{member}: {error}")),
+        }
+    }
+    Err(AdmissionError::NotAdmitted(failures.join("; ")))
+}
+
+/// Asks the cluster to make `replica` a learner that has caught up, and with `voter` a voter, until that is done or
+/// `deadline` passes.
+pub async fn request_promotion(
+    replica: &Replica,
+    addresses: &[String],
+    address: NodeAddress,
+    voter: bool,
+    deadline: Instant,
+) -> Result<(), String> {
+    let node_id = replica.identity().node_id;
+    let mut asked = 0;
+    let mut leader: Option<(u64, String)> = None;
+    // The last error from the leader: it is more useful than a timeout or another node's redirection.
+    let mut refused = None;
+    loop {
+        let (to, member) = leader.take().unwrap_or_else(|| (0, addresses[asked % addresses.len()].clone()));
+        asked += 1;
+        let payload = codec::encode(&PromoteRequest { node_id, address: address.clone(), voter });
+        let left = deadline.saturating_duration_since(monotonic());
+        let called = replica.peers().call(Rpc::Promote, &member, to, MessageKind::Promote, payload, left).await;
+        let failure = match called {
+            Ok(reply) => match codec::decode::<Result<(), Rejection>>(&reply) {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(Rejection::NotLeader { leader: Some((id, at)) })) => {
+                    leader = Some((id, at.peer));
+                    "the leader changed".to_owned()
+                }
+                Ok(Err(Rejection::NotLeader { leader: None })) => "no leader is known".to_owned(),
+                Ok(Err(Rejection::NotConfirmed(reason))) => refused.insert(reason).clone(),
+                Err(error) => error.to_string(),
+            },
+            // A permanent error: that node belongs to another cluster, or to none.
+            Err(error) if error.is_refusal() => return Err(error.to_string()),
+            Err(error) => error.to_string(),
+        };
+        if monotonic() + PAUSE >= deadline {
+            return Err(refused.unwrap_or(failure));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+impl Replica {
+    /// The received part of the snapshot that another node is sending; `None` if there is none.
+    #[must_use]
+    pub fn snapshot_arrival(&self) -> Option<SnapshotProgress> {
+        self.snapshots().arrival()
+    }
+
+    /// Returns the member at the peer address `peer`.
+    ///
+    /// A removed node does not count from the moment its removal is reported to the requester: operators remove a node
+    /// right before another one comes to its address.
+    pub(crate) async fn member_at(&self, peer: &str, deadline: Instant) -> Result<Option<u64>, String> {
+        let found = || {
+            let (metrics, retired) = (self.metrics(), self.retired());
+            let members = metrics.membership_config.membership().nodes();
+            let there = members.filter(|(_, address)| address.peer == peer).map(|(node_id, _)| *node_id);
+            there.filter(|node_id| !retired.contains(node_id)).min()
+        };
+        if found().is_none() {
+            return Ok(None);
+        }
+        self.catch_up(deadline).await.map_err(|error| error.message)?;
+        Ok(found())
+    }
+
+    /// Waits until this node has applied everything that was committed before the call.
+    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
+        let index = self.read_index().get(deadline).await?;
+        let mut applied = self.applied();
+        let reached = applied.wait_for(|mark| mark.revision >= index);
+        match tokio::time::timeout_at(deadline.into(), reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => {
+                Err(Error::new(ErrorCode::Unavailable, "the node did not catch up with the cluster in time"))
+            }
+        }
+    }
+
+    /// On the leader: makes `node_id` a learner, waits until it has caught up, and with `voter` makes it a voter. A
+    /// node that already votes keeps its vote.
+    pub(crate) async fn promote_here(&self, joining: JoinRequest) -> Result<(), MemberChangeError> {
+        let JoinRequest { node_id, address, voter, levels } = joining;
+        {
+            let _turn = self.changing().lock().await;
+            let membership = self.settled_membership().await?;
+            // The node may have been removed while this waited for the lock, and openraft would take it back.
+            self.is_member(&membership, node_id)?;
+            // The level cannot be raised in the meantime: that takes the same lock.
+            self.log_applied().await?;
+            let level = self.settings().level;
+            if !levels.include(level) {
+                return Err(MemberChangeError::LevelUnsupported { node_id, supported: levels, level });
+            }
+            let known = self.status().members.into_iter().find(|member| member.node_id == node_id);
+            match known {
+                Some(known) if known.address == address => {}
+                // The node joined before with wrong addresses, or it has moved.
+                Some(_) => self.move_member(node_id, address).await?,
+                None => {
+                    let here = BTreeMap::from([(node_id, address)]);
+                    self.commit(ChangeMembers::AddNodes(here)).await?;
+                }
+            }
+        }
+        // Without the lock, since catching up may take long, and others may change the members.
+        self.caught_up(node_id, monotonic() + CATCH_UP).await?;
+        if voter {
+            let asked = self.may_vote(node_id).await?;
+            let _turn = self.changing().lock().await;
+            self.give_vote(node_id, asked).await?;
+        }
+        Ok(())
+    }
+}
+
+impl From<MemberChangeError> for Rejection {
+    fn from(error: MemberChangeError) -> Self {
+        match error {
+            MemberChangeError::NotLeader { leader } => Self::NotLeader { leader },
+            other => Self::NotConfirmed(other.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Connections;
+    use crate::testing::quick_replica;
+
+    fn address(port: u16) -> NodeAddress {
+        NodeAddress { client: format!("127.0.0.1:{port}"), peer: format!("127.0.0.1:{port}") }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_promotion_that_waited_for_a_removal_brings_nobody_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: 0xabc, node_id: NodeIdentity::FIRST_NODE_ID });
+        Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
+        let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
+        replica.bootstrap(address(1)).await.unwrap();
+        let leads = replica.raft().wait(Some(Duration::from_secs(10)));
+        // The members are the first entry, and the leader's own is the second.
+        let led = leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader of one");
+        led.await.unwrap();
+        // The log is so short that a node without any of it has caught up.
+        let second = || JoinRequest { node_id: 2, address: address(2), voter: false, levels: SupportedLevels::OURS };
+        replica.promote_here(second()).await.unwrap();
+
+        let turn = replica.changing().lock().await;
+        let waiting = {
+            let replica = Arc::clone(&replica);
+            let second = second();
+            tokio::spawn(async move { replica.promote_here(second).await })
+        };
+        assert!(replica.remove_member(2).await.unwrap().changed);
+        drop(turn);
+        let refused = waiting.await.unwrap().expect_err("it was removed");
+        assert_eq!(refused, MemberChangeError::Removed { node_id: 2 });
+        assert!(replica.status().members.iter().all(|member| member.node_id != 2));
+        replica.shutdown().await;
+    }
+}

@@ -1,0 +1,173 @@
+//! Leadership in the home region: a leader outside of it hands over to a voter inside that could lead at once.
+//!
+//! No leader hands over out of the home region, so leadership settles there, and stays outside if no voter inside can
+//! lead. Leadership must not move back and forth when voters inside lose it repeatedly: so a leader outside waits
+//! before it hands over, twice as long after each recent hand-over.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use quorate_core::model::{Error, ErrorCode, PlaceName};
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_info;
+
+use super::safety_rules;
+use crate::leader::LeaderWatch;
+use crate::replica::Replica;
+use crate::{CommandBody, FeatureLevel, Propose};
+
+/// A voter in the home region must have been able to lead for this long before it gets leadership.
+const SHORTEST: Duration = Duration::from_secs(2);
+/// The longest wait.
+const LONGEST: Duration = Duration::from_secs(600);
+/// How long a hand-over is remembered.
+const FORGOTTEN: Duration = Duration::from_secs(1800);
+/// The number of remembered hand-overs: more make no difference.
+const REMEMBERED: usize = 16;
+/// Interval of the checks by a leader outside of the home region.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Computes the wait from earlier hand-overs.
+#[derive(Debug, Default)]
+struct BackOff {
+    handed_over: VecDeque<Instant>,
+}
+
+impl BackOff {
+    fn note(&mut self, now: Instant) {
+        self.handed_over.push_back(now);
+        if self.handed_over.len() > REMEMBERED {
+            self.handed_over.pop_front();
+        }
+    }
+
+    fn pause(&mut self, now: Instant) -> Duration {
+        self.handed_over.retain(|at| now.saturating_duration_since(*at) < FORGOTTEN);
+        let times = u32::try_from(self.handed_over.len()).expect("few are remembered");
+        (SHORTEST * 2_u32.pow(times)).min(LONGEST)
+    }
+}
+
+impl Replica {
+    /// Sets the home region; `None` for anywhere. Returns whether that changed anything, judged by what was committed
+    /// before the call.
+    pub async fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> Result<bool, Error> {
+        let unchanged = |error: Error| Error { message: format!("nothing was changed: {}", error.message), ..error };
+        self.catch_up(deadline).await.map_err(unchanged)?;
+        let settings = self.settings();
+        let refused = |why: String| Err(Error::new(ErrorCode::WrongState, format!("nothing was changed: {why}")));
+        if settings.level < FeatureLevel::LOCALITIES {
+            let (level, needed) = (settings.level, FeatureLevel::LOCALITIES);
+            return refused(format!(
+                "a home region needs feature level {needed}, but the cluster is at {level}; see `quorate cluster \
+                 upgrade`"
+            ));
+        }
+        if let Some(region) = &region {
+            let membership = self.membership();
+            let of = |id: &u64| settings.localities.get(id).and_then(|locality| locality.region.as_ref());
+            if !membership.voters.iter().any(|id| of(id) == Some(region)) {
+                return refused(format!("no voter is in region {region}; see `node.region`"));
+            }
+        }
+        let changed = settings.home_region != region;
+        match self.proposer().propose(CommandBody::SetHomeRegion { region }, deadline).await {
+            Ok(applied) => match applied.outcome.refusal() {
+                Some(refusal) => refused(format!("the cluster refused it: {refusal:?}")),
+                None => Ok(changed),
+            },
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether this node leads from outside of the home region.
+    fn leads_abroad(&self) -> bool {
+        self.leader().leads() && !self.settings().is_home(self.node_id())
+    }
+
+    /// Moves leadership to the home region, as long as the replica lives.
+    pub(crate) async fn keep_home(replica: Weak<Self>, mut leader: LeaderWatch) {
+        let Some(mut settings) = replica.upgrade().map(|replica| replica.watch_settings()) else { return };
+        let mut back_off = BackOff::default();
+        let mut able_since = None;
+        loop {
+            let Some(now) = replica.upgrade() else { return };
+            if now.leads_abroad() {
+                now.look_home(&mut able_since, &mut back_off).await;
+                drop(now);
+                tokio::time::sleep(LOOK_EVERY).await;
+                continue;
+            }
+            drop(now);
+            able_since = None;
+            let more = tokio::select! {
+                more = leader.changed() => more,
+                more = settings.changed() => more.is_ok(),
+            };
+            if !more {
+                return;
+            }
+        }
+    }
+
+    /// Hands over, if a voter in the home region has been able to lead for long enough.
+    async fn look_home(self: &Arc<Self>, able_since: &mut Option<Instant>, back_off: &mut BackOff) {
+        let settings = self.settings();
+        let Some(node_id) = safety_rules::successor_at_home(&self.membership(), |id| settings.is_home(id)) else {
+            *able_since = None;
+            return;
+        };
+        let now = monotonic();
+        let since = *able_since.get_or_insert(now);
+        if now.saturating_duration_since(since) < back_off.pause(now) {
+            return;
+        }
+        // A change to the members holds the lock; the next check is soon.
+        let Ok(_turn) = self.changing().try_lock() else { return };
+        *able_since = None;
+        back_off.note(now);
+        match self.transfer_here(Some(node_id)).await {
+            Ok(done) => log_info!(leader = done.leader, term = done.term, "leadership moved to the home region"),
+            Err(error) => log_info!(%error, to = node_id, "leadership did not move to the home region"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::quick_replica;
+    use crate::{Connections, NodeIdentity};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn without_a_leader_the_home_region_stays_and_the_operator_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+        Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
+        let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
+        let asked = replica.set_home_region(None, monotonic() + Duration::from_millis(100)).await;
+        let error = asked.expect_err("nobody leads");
+        assert!(error.message.starts_with("nothing was changed: "), "{error:?}");
+        replica.shutdown().await;
+    }
+
+    #[test]
+    fn each_hand_over_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {
+        let (begin, second) = (Instant::now(), Duration::from_secs(1));
+        let mut back_off = BackOff::default();
+        let mut pauses = Vec::new();
+        for time in 0..12 {
+            let now = begin + second * time;
+            pauses.push(back_off.pause(now).as_secs());
+            back_off.note(now);
+        }
+        assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]);
+        for time in 0..1000 {
+            back_off.note(begin + second * time);
+        }
+        assert_eq!(back_off.handed_over.len(), REMEMBERED);
+        assert_eq!(back_off.pause(begin + second * 1000), LONGEST);
+        assert_eq!(back_off.pause(begin + second * 999 + FORGOTTEN), SHORTEST);
+    }
+}

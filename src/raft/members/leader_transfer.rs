@@ -1,0 +1,141 @@
+//! Handing over leadership, without a failed write.
+//!
+//! openraft's own transfer stops taking proposals for good, whatever its outcome, and an entry that the next leader
+//! lacks is lost to its client: its outcome is unknown. So writes are first held back, the pending ones finish, and the
+//! next leader receives the whole log, before openraft's transfer starts. The held writes are then proposed to the new
+//! leader. If the chosen node fails at that moment, the old leader is already silent and the others elect one: nothing
+//! has to be undone.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::metrics::RaftMetrics;
+use quorate_runtime::clock::monotonic;
+
+use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
+use super::safety_rules;
+use super::safety_rules::MembershipView;
+use crate::openraft_types::TypeConfig;
+use crate::replica::Replica;
+
+/// Interval of the checks of who answers.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The number of consecutive elections that may fail before the outcome is called unknown.
+const ELECTIONS: u32 = 4;
+
+impl Replica {
+    /// For a node that is about to stop: if it leads, makes another voter the leader and returns its id. `None` if it
+    /// does not lead, or is the only voter: then nobody waits for it.
+    pub async fn hand_over(self: &Arc<Self>) -> Result<Option<u64>, MemberChangeError> {
+        loop {
+            let membership = self.membership();
+            if !membership.leads || membership.voters.iter().all(|id| *id == membership.me) {
+                return Ok(None);
+            }
+            match self.change_members_here(MemberChange::TransferLeader { to: None }).await {
+                Ok(done) => return Ok(Some(done.leader)),
+                Err(MemberChangeError::Busy) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// On the leader: makes `to` the leader, or by default a voter of the home region, or the voter with the most of
+    /// the log.
+    pub(super) async fn transfer_here(&self, to: Option<u64>) -> Result<MemberChangeResult, MemberChangeError> {
+        let settings = self.settings();
+        let at_home = |id| settings.is_home(id);
+        let (membership, node_id) =
+            self.judged(|membership, _| safety_rules::successor(membership, to, at_home)).await?;
+        let Some(node_id) = node_id else {
+            return Ok(MemberChangeResult { leader: membership.me, term: membership.term, changed: false });
+        };
+        let patience = self.election_timeout();
+        let pause = self.proposer().pause(monotonic() + patience).await;
+        let _pause = pause.ok_or(MemberChangeError::NotDrained { waited: patience })?;
+        self.has_all(node_id, membership.term, patience).await?;
+        self.raft().trigger().transfer_leader(node_id).await.map_err(|e| MemberChangeError::Unknown(e.to_string()))?;
+        match self.led_anew(node_id, membership.term, patience * ELECTIONS).await? {
+            // If no particular node was requested, any other one will do.
+            done if done.leader == node_id || (to.is_none() && done.leader != membership.me) => Ok(done),
+            MemberChangeResult { leader, .. } => Err(MemberChangeError::AnotherLeads { node_id, leader }),
+        }
+    }
+
+    /// Runs `judge` on the members, on the leader. A new leader has not heard from any member yet, so silence counts
+    /// only if it lasts. `judge` gets the time at which the question was asked.
+    pub(super) async fn judged<T>(
+        &self,
+        judge: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
+    ) -> Result<(MembershipView, T), MemberChangeError> {
+        let asked = monotonic();
+        let deadline = asked + self.election_timeout();
+        loop {
+            let membership = self.membership();
+            if !membership.leads {
+                return Err(self.not_leader());
+            }
+            match judge(&membership, asked) {
+                Ok(judgement) => return Ok((membership, judgement)),
+                Err(MemberChangeError::NotAnswering { .. } | MemberChangeError::QuorumAtRisk { .. })
+                    if monotonic() < deadline =>
+                {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// This node's current view of the members.
+    pub(super) fn membership(&self) -> MembershipView {
+        let membership = MembershipView::new(&self.metrics(), self.election_timeout());
+        MembershipView { cannot_lead: self.peers().cannot_lead(), ..membership }
+    }
+
+    /// How long followers keep a leader that they do not hear from, and this leader a member.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        Duration::from_millis(self.raft().config().election_timeout_max)
+    }
+
+    pub(super) fn not_leader(&self) -> MemberChangeError {
+        MemberChangeError::NotLeader { leader: self.leader().current() }
+    }
+
+    /// Waits until `node_id` has the whole log of this leader.
+    async fn has_all(&self, node_id: u64, term: u64, patience: Duration) -> Result<(), MemberChangeError> {
+        let settled = move |metrics: &RaftMetrics<TypeConfig>| {
+            let membership = MembershipView::new(metrics, patience);
+            !membership.leads || membership.term != term || membership.behind(node_id) == 0
+        };
+        // The result is checked below, whether or not the wait succeeded.
+        let _ = self.raft().wait(Some(patience)).metrics(settled, "the next leader to have the whole log").await;
+        let membership = self.membership();
+        if !membership.leads || membership.term != term {
+            return Err(self.not_leader());
+        }
+        match membership.behind(node_id) {
+            0 => Ok(()),
+            entries => Err(MemberChangeError::Behind { node_id, entries }),
+        }
+    }
+
+    /// Waits until a new leader is known, and returns it.
+    async fn led_anew(
+        &self,
+        node_id: u64,
+        term: u64,
+        patience: Duration,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let led =
+            move |metrics: &RaftMetrics<TypeConfig>| metrics.current_term > term && metrics.current_leader.is_some();
+        match self.raft().wait(Some(patience)).metrics(led, "another leader").await {
+            Ok(RaftMetrics { current_leader: Some(leader), current_term: term, .. }) => {
+                Ok(MemberChangeResult { leader, term, changed: true })
+            }
+            Ok(_) | Err(_) => Err(MemberChangeError::Unknown(format!(
+                "no leader is known {patience:?} after node {node_id} was chosen"
+            ))),
+        }
+    }
+}

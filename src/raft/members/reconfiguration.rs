@@ -1,0 +1,257 @@
+//! Promoting, demoting and removing members; on the leader.
+//!
+//! A vote is given and taken by joint consensus (Raft dissertation, section 4.3), and only if a majority of the voters
+//! answers, both before and after the change: a change that cannot be committed is not begun. A voter is removed in two
+//! steps, each of which leaves a sound cluster: first it becomes a learner, and is notified, so that it calls no
+//! elections; then it stops being a member. The leader hands over before it loses its vote.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+
+use openraft::ChangeMembers;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::metrics::RaftMetrics;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_info;
+
+use super::change::{MemberChangeError, MemberChangeResult};
+use super::safety_rules;
+use super::safety_rules::MembershipView;
+use crate::NodeAddress;
+use crate::leader::LeaderWatch;
+use crate::openraft_types::{LogId, TypeConfig};
+use crate::replica::Replica;
+
+/// Time limit for a majority to confirm a change, after which its outcome is unknown.
+pub(super) const COMMIT_LIMIT: Duration = Duration::from_secs(20);
+/// Time limit for a learner to catch up before it gets a vote.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(15);
+/// Pause between two attempts to finish a half-made change.
+const SETTLE_EVERY: Duration = Duration::from_millis(100);
+/// Time limit for a leader to apply earlier changes to the members.
+pub(super) const APPLY_LIMIT: Duration = Duration::from_secs(5);
+
+type Members = ChangeMembers<u64, NodeAddress>;
+
+impl Replica {
+    /// Gives `node_id` a vote, once it has caught up.
+    pub(super) async fn promote_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+        let membership = self.settled_membership().await?;
+        if !self.is_member(&membership, node_id)? {
+            return Err(MemberChangeError::UnknownNode { node_id });
+        }
+        if membership.voters.contains(&node_id) {
+            return Ok(unchanged(&membership));
+        }
+        self.judged(|membership, _| safety_rules::answers(membership, node_id)).await?;
+        self.caught_up(node_id, monotonic() + CATCH_UP_LIMIT).await?;
+        let asked = self.may_vote(node_id).await?;
+        self.give_vote(node_id, asked).await
+    }
+
+    /// Waits until a member may get a vote. Returns the time since which the voters needed for it have answered.
+    pub(super) async fn may_vote(&self, node_id: u64) -> Result<Instant, MemberChangeError> {
+        let (_, asked) =
+            self.judged(|membership, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked)).await?;
+        Ok(asked)
+    }
+
+    /// Gives a vote to a member that has caught up, if a majority still answers: checked since `asked`, and again now
+    /// that nobody else changes the members.
+    pub(super) async fn give_vote(
+        &self,
+        node_id: u64,
+        asked: Instant,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let membership = self.settled_membership().await?;
+        if !self.is_member(&membership, node_id)? {
+            return Err(MemberChangeError::UnknownNode { node_id });
+        }
+        if membership.voters.contains(&node_id) {
+            return Ok(unchanged(&membership));
+        }
+        safety_rules::may_vote(&membership, node_id, asked)?;
+        self.commit(ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))).await?;
+        Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
+    }
+
+    /// Makes `node_id` a learner that keeps its data.
+    pub(super) async fn demote_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+        let membership = self.settled_membership().await?;
+        if !self.is_member(&membership, node_id)? {
+            return Err(MemberChangeError::UnknownNode { node_id });
+        }
+        if !membership.voters.contains(&node_id) {
+            return Ok(unchanged(&membership));
+        }
+        self.take_vote(&membership, node_id).await?;
+        Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
+    }
+
+    /// Removes `node_id` for good.
+    pub(super) async fn remove_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+        let membership = self.settled_membership().await?;
+        match self.is_member(&membership, node_id) {
+            Ok(true) => {}
+            Ok(false) => return Err(MemberChangeError::UnknownNode { node_id }),
+            Err(MemberChangeError::Removed { .. }) => return Ok(unchanged(&membership)),
+            Err(error) => return Err(error),
+        }
+        let voted = membership.voters.contains(&node_id);
+        // A leader may lead without a vote for a while; it hands over even then.
+        if voted || node_id == membership.me {
+            self.take_vote(&membership, node_id).await?;
+        }
+        let removed = self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
+        removed.map_err(|error| if voted { error.once_begun() } else { error })?;
+        Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
+    }
+
+    /// Takes the vote of a voter. If that is the leader, it hands over instead, and the new leader must be asked.
+    async fn take_vote(&self, membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+        let mut next = membership.voters.clone();
+        next.remove(&node_id);
+        let (membership, ()) =
+            self.judged(|membership, asked| safety_rules::keeps_quorum(membership, &next, asked)).await?;
+        if node_id == membership.me {
+            return match self.transfer_here(None).await {
+                Ok(_) | Err(MemberChangeError::AnotherLeads { .. }) => Err(self.not_leader()),
+                Err(error) => Err(error),
+            };
+        }
+        let at = self.commit(ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))).await?;
+        if safety_rules::answers(&membership, node_id).is_ok() {
+            // The node may fall silent now; then it learns of the change when it comes back, or need not.
+            let heard = move |metrics: &RaftMetrics<TypeConfig>| {
+                let matched = metrics.replication.as_ref().and_then(|all| all.get(&node_id).copied().flatten());
+                matched.is_none_or(|matched| matched.index >= at)
+            };
+            let _ = self.raft().wait(Some(self.election_timeout())).metrics(heard, "a node to lose its vote").await;
+        }
+        Ok(())
+    }
+
+    /// Returns the members, if this node leads. First finishes a change that an earlier leader left half made, and
+    /// waits until the removed members are known.
+    pub(super) async fn settled_membership(&self) -> Result<MembershipView, MemberChangeError> {
+        let membership = self.membership();
+        if !membership.leads {
+            return Err(self.not_leader());
+        }
+        if membership.joint {
+            // Completes the change to the later set of voters; nodes that lose their vote remain learners.
+            self.commit(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+        }
+        self.members_applied().await?;
+        Ok(self.membership())
+    }
+
+    /// Waits until the membership that this leader uses is applied: until then it may not know all removed members.
+    async fn members_applied(&self) -> Result<(), MemberChangeError> {
+        let at = self.members_since();
+        let mut applied = self.applied();
+        let reached = applied.wait_for(|mark| mark.revision.index() >= at.map_or(0, |id| id.index));
+        match tokio::time::timeout(APPLY_LIMIT, reached).await {
+            Ok(Ok(_)) if self.membership().leads => Ok(()),
+            Ok(_) => Err(self.not_leader()),
+            Err(_) => Err(MemberChangeError::Busy),
+        }
+    }
+
+    /// The log entry of the current membership, committed or not.
+    fn members_since(&self) -> Option<LogId> {
+        *self.metrics().membership_config.log_id()
+    }
+
+    /// Finishes changes that an earlier leader left half made, as soon as this node leads. Runs as long as the replica
+    /// lives.
+    ///
+    /// Retries until it succeeds: a new leader may have no lease yet, and no later event would trigger another attempt.
+    pub(crate) async fn keep_settled(replica: Weak<Self>, mut leader: LeaderWatch) {
+        let mut told = None;
+        loop {
+            if !leader.leads_half_changed() {
+                told = None;
+                if !leader.changed().await {
+                    return;
+                }
+                continue;
+            }
+            let Some(replica) = replica.upgrade() else { return };
+            // Whoever holds the lock finishes the change.
+            if let Ok(_turn) = replica.changing().try_lock()
+                && let Err(error) = replica.settled_membership().await
+                && told.as_ref() != Some(&error)
+            {
+                log_info!(%error, "an interrupted change of the members is not finished yet");
+                told = Some(error);
+            }
+            drop(replica);
+            if tokio::time::timeout(SETTLE_EVERY, leader.changed()).await == Ok(false) {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a member lacks only a few log entries.
+    pub(super) async fn caught_up(&self, node_id: u64, deadline: Instant) -> Result<(), MemberChangeError> {
+        let patience = self.election_timeout();
+        let reached = move |metrics: &RaftMetrics<TypeConfig>| {
+            let membership = MembershipView::new(metrics, patience);
+            !membership.leads || safety_rules::caught_up(&membership, node_id).is_ok()
+        };
+        let left = deadline.saturating_duration_since(monotonic());
+        // The result is checked below, whether or not the wait succeeded.
+        let _ = self.raft().wait(Some(left)).metrics(reached, "a learner to catch up").await;
+        let membership = self.membership();
+        if !membership.leads {
+            return Err(self.not_leader());
+        }
+        safety_rules::caught_up(&membership, node_id)
+    }
+
+    /// Whether `node_id` is a member now; an error if it was removed, since its id is never used again.
+    pub(super) fn is_member(&self, membership: &MembershipView, node_id: u64) -> Result<bool, MemberChangeError> {
+        if membership.members.contains_key(&node_id) {
+            return Ok(true);
+        }
+        if self.retired().contains(&node_id) { Err(MemberChangeError::Removed { node_id }) } else { Ok(false) }
+    }
+
+    /// Commits a change to the membership, and waits until this node knows of it. Returns the index of its last entry.
+    pub(super) async fn commit(&self, change: Members) -> Result<u64, MemberChangeError> {
+        let before = self.members_since();
+        let committed = tokio::time::timeout(COMMIT_LIMIT, self.raft().change_membership(change, true)).await;
+        let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
+        match committed.map_err(unknown)?.map_err(failed) {
+            Ok(last) => {
+                // openraft's metrics show the membership a moment later, and the next change must be judged by the new
+                // one.
+                let at = Some(last.log_id);
+                let told = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
+                let _ = self.raft().wait(Some(self.election_timeout())).metrics(told, "a change to the members").await;
+                Ok(last.log_id.index)
+            }
+            // An entry is already in the log, and the next leader may have it.
+            Err(error) if self.members_since() != before => Err(error.once_begun()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+pub(super) fn unchanged(membership: &MembershipView) -> MemberChangeResult {
+    MemberChangeResult { leader: membership.me, term: membership.term, changed: false }
+}
+
+fn failed(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> MemberChangeError {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
+            MemberChangeError::NotLeader { leader: forward.leader_id.zip(forward.leader_node) }
+        }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
+            MemberChangeError::Busy
+        }
+        other => MemberChangeError::Unknown(other.to_string()),
+    }
+}

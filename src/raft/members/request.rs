@@ -1,0 +1,148 @@
+//! Requests a change to the members, on any node: finds the leader and asks it, as for writes.
+//!
+//! Invariant: a change that may have begun is repeated only by the operator. Every change can be repeated: if the
+//! requested state is already reached, nothing is done.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_runtime::clock::monotonic;
+
+use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
+use crate::codec;
+use crate::network::{CallError, MessageKind, Rpc};
+use crate::replica::Replica;
+
+/// Pause before asking again after the leader changed.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+impl Replica {
+    /// Has the leader make `change`, until it is done or refused, or `deadline` passes.
+    pub async fn change_members(
+        self: &Arc<Self>,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let mut begun = false;
+        let mut led = None;
+        loop {
+            if *self.removed().borrow() {
+                return Err(told(MemberChangeError::Removed { node_id: self.node_id() }, begun));
+            }
+            let Some((leader, address)) = self.leader().wait(deadline).await else {
+                return Err(told(MemberChangeError::NotLeader { leader: None }, begun));
+            };
+            if change == (MemberChange::TransferLeader { to: None }) && *led.get_or_insert(leader) != leader {
+                // The previous leader no longer leads, and no particular successor was requested.
+                return Ok(MemberChangeResult { leader, term: self.metrics().current_term, changed: true });
+            }
+            let asked = if leader == self.node_id() {
+                // The task continues after the deadline.
+                let changing = tokio::time::timeout_at(deadline.into(), self.change_members_here(change));
+                changing.await.unwrap_or_else(|_| {
+                    Err(MemberChangeError::Unknown("it did not finish within the time limit".into()))
+                })
+            } else {
+                self.ask_leader(leader, &address.peer, change, deadline).await
+            };
+            match asked {
+                // The next leader may have finished what was begun for this request.
+                Ok(done) => return Ok(MemberChangeResult { changed: done.changed || begun, ..done }),
+                Err(error) if error.passes(begun) => {
+                    begun |= error == MemberChangeError::Interrupted;
+                    if monotonic() + RETRY_PAUSE >= deadline {
+                        return Err(told(error, begun));
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(told(error, begun)),
+            }
+        }
+    }
+
+    /// Makes `change` on the leader. Runs in a task of its own: the requester may disconnect, and a half-made change
+    /// would remain.
+    pub(crate) async fn change_members_here(
+        self: &Arc<Self>,
+        change: MemberChange,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let replica = Arc::clone(self);
+        let changing = tokio::spawn(async move {
+            let _turn = replica.changing().try_lock().map_err(|_| MemberChangeError::Busy)?;
+            match change {
+                MemberChange::TransferLeader { to } => replica.transfer_here(to).await,
+                MemberChange::Promote { node_id } => replica.promote_member(node_id).await,
+                MemberChange::Demote { node_id } => replica.demote_member(node_id).await,
+                MemberChange::Remove { node_id } => replica.remove_member(node_id).await,
+                MemberChange::RaiseLevel { to } => replica.raise_level(to).await,
+            }
+        });
+        changing.await.unwrap_or_else(|_| Err(MemberChangeError::Unknown("this node is stopping".into())))
+    }
+
+    async fn ask_leader(
+        &self,
+        leader: u64,
+        address: &str,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let left = deadline.saturating_duration_since(monotonic());
+        let payload = codec::encode(&change);
+        match self.peers().call(Rpc::ChangeMembers, address, leader, MessageKind::ChangeMembers, payload, left).await {
+            Ok(reply) => {
+                codec::decode(&reply).unwrap_or_else(|error| Err(MemberChangeError::Unknown(error.to_string())))
+            }
+            Err(CallError::Lost { address, reason }) => {
+                Err(MemberChangeError::Unknown(format!("the leader at {address} did not answer: {reason}")))
+            }
+            Err(CallError::Removed { .. }) => Err(MemberChangeError::Removed { node_id: self.node_id() }),
+            // Its version does not know this change, and it will not answer differently later.
+            Err(CallError::NotUnderstood { .. }) => Err(MemberChangeError::LeaderTooOld { leader }),
+            Err(
+                CallError::NotSent { .. }
+                | CallError::NobodyListens { .. }
+                | CallError::Refused { .. }
+                | CallError::AddressTaken { .. },
+            ) => Err(MemberChangeError::NotLeader { leader: None }),
+        }
+    }
+}
+
+/// The error for the operator: after a change was begun, it must not say that nothing was changed.
+fn told(error: MemberChangeError, begun: bool) -> MemberChangeError {
+    if begun { error.once_begun() } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tonic::Status;
+
+    use super::*;
+    use crate::testing::{Answers, quick_replica};
+    use crate::{FeatureLevel, NodeIdentity};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_that_does_not_know_of_a_change_is_told_from_one_that_is_not_there() {
+        let nobody = MemberChangeError::NotLeader { leader: None };
+        for (said, expected) in [
+            // The answer of a version that does not know this change, and of one that knows no changes at all.
+            (Status::invalid_argument("an unknown variant"), MemberChangeError::LeaderTooOld { leader: 1 }),
+            (Status::unimplemented("message kind 10"), MemberChangeError::LeaderTooOld { leader: 1 }),
+            (Status::failed_precondition("another node"), nobody),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+            Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
+            // Every member answers with this status.
+            let says =
+                Answers(move |_, address, _| std::future::ready(Err(CallError::of_status(address, &said))).boxed());
+            let replica = Replica::open(options, Arc::new(says)).await.unwrap();
+            let change = MemberChange::RaiseLevel { to: FeatureLevel::LOCALITIES };
+            let asked = replica.ask_leader(1, "a:1", change, monotonic() + Duration::from_secs(5)).await;
+            assert_eq!(asked, Err(expected));
+            replica.shutdown().await;
+        }
+    }
+}

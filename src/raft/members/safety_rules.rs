@@ -1,0 +1,410 @@
+//! Decides which changes to the members are safe, on plain values, so that every case can be tested.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use openraft::metrics::RaftMetrics;
+use openraft::{Instant as _, ServerState};
+use quorate_runtime::clock::monotonic;
+
+use super::change::MemberChangeError;
+use crate::network::Announcement;
+use crate::openraft_types::TypeConfig;
+use crate::{FeatureLevel, SupportedLevels};
+
+/// Log entries that the next leader may lack when a transfer begins: this many can be sent while writes are paused.
+const TRANSFER_LAG: u64 = 1_000;
+/// Log entries that a learner may lack when it gets a vote: commits may wait until it has them.
+const VOTER_LAG: u64 = 1_000;
+
+/// The next leader; `None` if the requested node already leads. If none is requested, voters in the home region are
+/// preferred.
+pub(super) fn successor(
+    membership: &MembershipView,
+    to: Option<u64>,
+    is_home: impl Fn(u64) -> bool,
+) -> Result<Option<u64>, MemberChangeError> {
+    let Some(node_id) = to else {
+        if let Some(at_home) = successor_at_home(membership, is_home) {
+            return Ok(Some(at_home));
+        }
+        let most = most_of_the_log(membership, |_| true).ok_or(MemberChangeError::NoOtherVoter)?;
+        return ready(membership, most).map(Some);
+    };
+    if !membership.members.contains_key(&node_id) {
+        return Err(MemberChangeError::UnknownNode { node_id });
+    }
+    if !membership.voters.contains(&node_id) {
+        return Err(MemberChangeError::NotVoter { node_id });
+    }
+    if node_id == membership.me {
+        return Ok(None);
+    }
+    ready(membership, node_id).map(Some)
+}
+
+/// The voter in the home region that could lead at once.
+pub(super) fn successor_at_home(membership: &MembershipView, is_home: impl Fn(u64) -> bool) -> Option<u64> {
+    most_of_the_log(membership, |id| is_home(id) && ready(membership, id).is_ok())
+}
+
+/// The other voter with the most of the log, of those that could lead. Ties go to the lowest id, so that the answer is
+/// deterministic.
+fn most_of_the_log(membership: &MembershipView, is_meant: impl Fn(u64) -> bool) -> Option<u64> {
+    let others = membership.members.iter().filter(|(id, _)| **id != membership.me && membership.voters.contains(id));
+    let meant = others.filter(|(id, _)| is_meant(**id));
+    let most = meant.max_by_key(|(id, health)| {
+        let able = health.answers && !membership.cannot_lead.contains_key(*id);
+        (able, health.answers, health.matched, std::cmp::Reverse(**id))
+    });
+    most.map(|(id, _)| *id)
+}
+
+fn ready(membership: &MembershipView, node_id: u64) -> Result<u64, MemberChangeError> {
+    // Checked first: a node that is too far away may also answer too late to count as answering.
+    if let Some(why) = membership.cannot_lead.get(&node_id) {
+        return Err(MemberChangeError::CannotLead { node_id, why: why.clone() });
+    }
+    answers(membership, node_id)?;
+    match membership.behind(node_id) {
+        entries if entries > TRANSFER_LAG => Err(MemberChangeError::Behind { node_id, entries }),
+        _ => Ok(node_id),
+    }
+}
+
+/// Refuses if the member has not answered lately.
+pub(super) fn answers(membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+    match membership.members.get(&node_id) {
+        Some(health) if health.answers => Ok(()),
+        Some(_) | None => Err(MemberChangeError::NotAnswering { node_id }),
+    }
+}
+
+/// Refuses if the member lacks too many log entries to get a vote.
+pub(super) fn caught_up(membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+    match membership.behind(node_id) {
+        entries if entries > VOTER_LAG => Err(MemberChangeError::Behind { node_id, entries }),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses unless a majority answers, both of the current voters and of the `next` ones: a change between them needs
+/// both. An answer counts if it is to a message sent at `since` or later: a node that has just died has also answered
+/// lately.
+pub(super) fn keeps_quorum(
+    membership: &MembershipView,
+    next: &BTreeSet<u64>,
+    since: Instant,
+) -> Result<(), MemberChangeError> {
+    if next.is_empty() {
+        return Err(MemberChangeError::LastVoter);
+    }
+    for voters in [&membership.voters, next] {
+        let answering: BTreeSet<u64> =
+            voters.iter().copied().filter(|id| answers_since(membership, *id, since)).collect();
+        if answering.len() * 2 <= voters.len() {
+            return Err(MemberChangeError::QuorumAtRisk { voters: voters.clone(), answering });
+        }
+    }
+    Ok(())
+}
+
+/// Refuses if the member may not get a vote; a voter keeps its vote.
+pub(super) fn may_vote(membership: &MembershipView, node_id: u64, since: Instant) -> Result<(), MemberChangeError> {
+    let mut next = membership.voters.clone();
+    if !next.insert(node_id) {
+        return Ok(());
+    }
+    if !answers_since(membership, node_id, since) {
+        return Err(MemberChangeError::NotAnswering { node_id });
+    }
+    keeps_quorum(membership, &next, since)
+}
+
+/// Refuses unless every member supports `level`, according to its answer to a message sent at `since` or later.
+pub(super) fn supports(
+    membership: &MembershipView,
+    own: SupportedLevels,
+    heard: &BTreeMap<u64, (Instant, Announcement)>,
+    level: FeatureLevel,
+    since: Instant,
+) -> Result<(), MemberChangeError> {
+    for node_id in membership.members.keys().copied() {
+        let said = heard.get(&node_id).filter(|(asked, _)| *asked >= since).map(|(_, said)| said.levels);
+        let supported = if node_id == membership.me { Some(own) } else { said };
+        let supported = supported.ok_or(MemberChangeError::NotAnswering { node_id })?;
+        if !supported.include(level) {
+            return Err(MemberChangeError::LevelUnsupported { node_id, supported, level });
+        }
+    }
+    Ok(())
+}
+
+fn answers_since(membership: &MembershipView, node_id: u64, since: Instant) -> bool {
+    let heard = membership.members.get(&node_id).and_then(|health| health.heard);
+    node_id == membership.me || (answers(membership, node_id).is_ok() && heard.is_some_and(|heard| heard >= since))
+}
+
+// The leader's view of the members at one moment, in plain values.
+
+/// The members, as one node sees them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct MembershipView {
+    /// The node whose view it is.
+    pub me: u64,
+    /// Whether it leads. Only the leader knows about the others.
+    pub leads: bool,
+    pub term: u64,
+    /// The index of its last log entry.
+    pub last_log: u64,
+    /// The voters; of both sets while one replaces the other.
+    pub voters: BTreeSet<u64>,
+    /// Whether one set of voters is replacing another.
+    pub joint: bool,
+    /// All members, including learners.
+    pub members: BTreeMap<u64, MemberHealth>,
+    /// The members that report that they could not lead, and why.
+    pub cannot_lead: BTreeMap<u64, String>,
+}
+
+/// One member, as the leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct MemberHealth {
+    /// The last index that it is known to have.
+    pub matched: u64,
+    /// Whether it has answered lately.
+    pub answers: bool,
+    /// The sending time of the last message that it has answered; unknown for the node whose view this is.
+    pub heard: Option<Instant>,
+}
+
+impl MembershipView {
+    /// Builds the view; a member that has not answered within `patience` counts as not answering.
+    pub(super) fn new(metrics: &RaftMetrics<TypeConfig>, patience: Duration) -> Self {
+        let membership = metrics.membership_config.membership();
+        let (me, last_log) = (metrics.id, metrics.last_log_index.unwrap_or(0));
+        let now = monotonic();
+        let health = |id: u64| {
+            if id == me {
+                return MemberHealth { matched: last_log, answers: true, heard: None };
+            }
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten());
+            let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&id).copied().flatten());
+            let age = heard.map(|heard| heard.elapsed());
+            MemberHealth {
+                matched: matched.map_or(0, |id| id.index),
+                answers: age.is_some_and(|age| age <= patience),
+                heard: age.and_then(|age| now.checked_sub(age)),
+            }
+        };
+        Self {
+            me,
+            leads: metrics.state == ServerState::Leader,
+            term: metrics.current_term,
+            last_log,
+            voters: membership.voter_ids().collect(),
+            joint: membership.get_joint_config().len() > 1,
+            members: membership.nodes().map(|(id, _)| (*id, health(*id))).collect(),
+            cannot_lead: BTreeMap::new(),
+        }
+    }
+
+    /// How many log entries `node_id` lacks.
+    pub(super) fn behind(&self, node_id: u64) -> u64 {
+        let matched = self.members.get(&node_id).map_or(0, |health| health.matched);
+        self.last_log.saturating_sub(matched)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::members::safety_rules::MemberHealth;
+
+    const END: u64 = 10_000;
+
+    /// Node 1 leads. `(id, votes, matched, answers)` for the others, whose last answers were to messages sent at
+    /// `heard`.
+    fn roster_at(heard: Instant, others: &[(u64, bool, u64, bool)]) -> MembershipView {
+        let leader = (1, true, END, true);
+        let all = || others.iter().chain([&leader]);
+        MembershipView {
+            me: 1,
+            leads: true,
+            term: 3,
+            last_log: END,
+            joint: false,
+            voters: all().filter(|(_, votes, ..)| *votes).map(|(id, ..)| *id).collect(),
+            members: all()
+                .map(|&(id, _, matched, answers)| {
+                    (id, MemberHealth { matched, answers, heard: (id != 1).then_some(heard) })
+                })
+                .collect(),
+            cannot_lead: BTreeMap::new(),
+        }
+    }
+
+    fn membership(others: &[(u64, bool, u64, bool)]) -> MembershipView {
+        roster_at(Instant::now(), others)
+    }
+
+    #[test]
+    fn leadership_goes_to_a_voter_that_answers_and_has_the_log() {
+        let members = membership(&[(2, true, END, true), (3, true, END - 1, true), (4, false, END, true)]);
+        let cases = [
+            (Some(2), Ok(Some(2))),
+            (Some(3), Ok(Some(3))),
+            (Some(1), Ok(None)),
+            (Some(4), Err(MemberChangeError::NotVoter { node_id: 4 })),
+            (Some(9), Err(MemberChangeError::UnknownNode { node_id: 9 })),
+            (None, Ok(Some(2))),
+        ];
+        for (to, expected) in cases {
+            assert_eq!(successor(&members, to, |_| true), expected, "{to:?}");
+        }
+    }
+
+    #[test]
+    fn a_voter_that_is_behind_or_silent_does_not_get_to_lead() {
+        let edge = END - TRANSFER_LAG;
+        for (matched, answers, expected) in [
+            (edge, true, Ok(Some(2))),
+            (edge - 1, true, Err(MemberChangeError::Behind { node_id: 2, entries: TRANSFER_LAG + 1 })),
+            (END, false, Err(MemberChangeError::NotAnswering { node_id: 2 })),
+        ] {
+            let members = membership(&[(2, true, matched, answers)]);
+            assert_eq!(successor(&members, Some(2), |_| true), expected);
+            assert_eq!(successor(&members, None, |_| true), expected, "nobody else is there to choose");
+        }
+        let one_is_silent = membership(&[(2, true, END, false), (3, true, END - 5, true), (4, true, END - 5, true)]);
+        assert_eq!(successor(&one_is_silent, None, |_| true), Ok(Some(3)));
+        let no_voter = membership(&[(2, false, END, true)]);
+        assert_eq!(successor(&no_voter, None, |_| true), Err(MemberChangeError::NoOtherVoter));
+    }
+
+    #[test]
+    fn leadership_does_not_go_where_it_could_not_stay() {
+        let far = |ids: &[u64]| {
+            let members = membership(&[(2, true, END, true), (3, true, END - 5, true)]);
+            MembershipView { cannot_lead: ids.iter().map(|id| (*id, "too far".to_owned())).collect(), ..members }
+        };
+        let refused = |node_id| Err(MemberChangeError::CannotLead { node_id, why: "too far".into() });
+        assert_eq!(successor(&far(&[2]), Some(2), |_| true), refused(2));
+        assert_eq!(successor(&far(&[2]), None, |_| true), Ok(Some(3)));
+        assert_eq!(successor(&far(&[2]), None, |id| id == 2), Ok(Some(3)), "not even home");
+        assert_eq!(successor(&far(&[2, 3]), None, |_| true), refused(2));
+        let late = MembershipView {
+            cannot_lead: far(&[2]).cannot_lead,
+            ..membership(&[(2, true, END, false), (3, true, END, true)])
+        };
+        assert_eq!(successor(&late, Some(2), |_| true), refused(2), "its answers come late, and that is why");
+    }
+
+    #[test]
+    fn one_at_home_goes_before_the_others_if_it_could_lead() {
+        let members = membership(&[
+            (2, true, END, true),
+            (3, true, END - 5, true),
+            (4, true, END - 9, true),
+            (5, false, END, true),
+        ]);
+        let at = |home: &'static [u64]| move |id| home.contains(&id);
+        for (home, at_home, any) in
+            [(&[3, 4, 5][..], Some(3), 3), (&[4], Some(4), 4), (&[5], None, 2), (&[1], None, 2), (&[], None, 2)]
+        {
+            assert_eq!(successor_at_home(&members, at(home)), at_home, "{home:?}");
+            assert_eq!(successor(&members, None, at(home)), Ok(Some(any)), "{home:?}");
+        }
+        let late = membership(&[(2, true, END, true), (3, true, 0, true), (4, true, END, false)]);
+        assert_eq!(successor_at_home(&late, at(&[3, 4])), None, "one is behind, and one does not answer");
+        assert_eq!(successor(&late, None, at(&[3, 4])), Ok(Some(2)));
+    }
+
+    #[test]
+    fn a_change_needs_a_majority_that_answers_before_and_after_it() {
+        // Silent nodes, voters before and after the change, and whether the change is allowed.
+        type Case = (&'static [u64], &'static [u64], &'static [u64], bool);
+        let cases: [Case; 12] = [
+            (&[], &[1, 2, 3], &[1, 2], true),
+            (&[], &[1, 2, 3], &[1, 2, 3, 4], true),
+            (&[3], &[1, 2, 3], &[1, 2], true),
+            (&[3], &[1, 2, 3], &[1, 3], false),
+            (&[3], &[1, 2, 3], &[1, 2, 3, 4], true),
+            (&[3, 4], &[1, 2, 3], &[1, 2, 3, 4], false),
+            (&[], &[1, 2], &[1], true),
+            (&[2], &[1, 2], &[1], false),
+            (&[2], &[1], &[1, 2], false),
+            (&[4, 5], &[1, 2, 3, 4, 5], &[1, 2, 3, 4], true),
+            (&[4, 5], &[1, 2, 3, 4, 5], &[1, 3, 4, 5], false),
+            (&[2, 3], &[1, 2, 3], &[1], false),
+        ];
+        for (silent, voters, next, allowed) in cases {
+            let others: Vec<_> = (2..=5).map(|id| (id, voters.contains(&id), END, !silent.contains(&id))).collect();
+            let asked = Instant::now();
+            let judged = keeps_quorum(&roster_at(asked, &others), &next.iter().copied().collect(), asked);
+            assert_eq!(judged.is_ok(), allowed, "silent {silent:?}, {voters:?} to {next:?}: {judged:?}");
+        }
+        assert_eq!(keeps_quorum(&membership(&[]), &BTreeSet::new(), Instant::now()), Err(MemberChangeError::LastVoter));
+    }
+
+    #[test]
+    fn only_answers_since_the_question_count_towards_a_quorum() {
+        let heard = Instant::now();
+        let asked = heard + Duration::from_millis(1);
+        let members = [(2, true, END, true), (3, true, END, true)];
+        let next = BTreeSet::from([1, 2]);
+        assert_eq!(keeps_quorum(&roster_at(asked, &members), &next, asked), Ok(()));
+        let (voters, answering) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
+        let refused = Err(MemberChangeError::QuorumAtRisk { voters, answering });
+        assert_eq!(keeps_quorum(&roster_at(heard, &members), &next, asked), refused);
+        assert_eq!(keeps_quorum(&roster_at(heard, &[]), &BTreeSet::from([1]), asked), Ok(()), "it hears itself");
+    }
+
+    #[test]
+    fn a_vote_is_given_to_who_answers_and_taken_from_nobody() {
+        let heard = Instant::now();
+        let later = heard + Duration::from_millis(1);
+        let with = |answers| roster_at(heard, &[(2, true, END, true), (3, true, END, true), (4, false, END, answers)]);
+        assert_eq!(may_vote(&with(true), 4, heard), Ok(()));
+        let silent = Err(MemberChangeError::NotAnswering { node_id: 4 });
+        assert_eq!(may_vote(&with(false), 4, heard), silent);
+        assert_eq!(may_vote(&with(true), 4, later), silent, "it has answered nothing since");
+        assert_eq!(may_vote(&with(true), 3, later), Ok(()), "it votes already");
+        let no_quorum = roster_at(heard, &[(2, true, END, false), (3, true, END, false), (4, false, END, true)]);
+        assert!(matches!(may_vote(&no_quorum, 4, heard), Err(MemberChangeError::QuorumAtRisk { .. })));
+    }
+
+    #[test]
+    fn a_level_is_raised_when_every_member_has_just_said_that_it_supports_it() {
+        let asked = Instant::now();
+        let before = asked.checked_sub(Duration::from_millis(1)).expect("the machine has run for so long");
+        let two = FeatureLevel::LOCALITIES;
+        let both = SupportedLevels { lowest: FeatureLevel::FIRST, highest: two };
+        let said = |at, levels| (at, Announcement { levels, ..Announcement::none() });
+        let members = membership(&[(2, true, END, true), (3, false, END, true)]);
+        let judged = |own, others: &[(u64, (Instant, Announcement))]| {
+            supports(&members, own, &others.iter().cloned().collect(), two, asked)
+        };
+        assert_eq!(judged(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
+        let (silent, old) = (said(before, both), said(asked, SupportedLevels::UNANNOUNCED));
+        let silent_3 = Err(MemberChangeError::NotAnswering { node_id: 3 });
+        assert_eq!(judged(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
+        assert_eq!(judged(both, &[(2, said(asked, both))]), silent_3);
+        let refused = |node_id| {
+            Err(MemberChangeError::LevelUnsupported { node_id, supported: SupportedLevels::UNANNOUNCED, level: two })
+        };
+        assert_eq!(judged(both, &[(2, old.clone()), (3, said(asked, both))]), refused(2));
+        assert_eq!(judged(SupportedLevels::UNANNOUNCED, &[(2, said(asked, both)), (3, said(asked, both))]), refused(1));
+        assert_eq!(supports(&members, both, &[(2, old.clone()), (3, old)].into(), FeatureLevel::FIRST, asked), Ok(()));
+    }
+
+    #[test]
+    fn a_learner_that_lacks_much_gets_no_vote() {
+        let members = |matched| membership(&[(2, false, matched, true)]);
+        assert_eq!(caught_up(&members(END - VOTER_LAG), 2), Ok(()));
+        let entries = VOTER_LAG + 1;
+        assert_eq!(caught_up(&members(END - entries), 2), Err(MemberChangeError::Behind { node_id: 2, entries }));
+    }
+}

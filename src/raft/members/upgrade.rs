@@ -1,0 +1,74 @@
+//! Raising the feature level; on the leader.
+//!
+//! The level is raised only if every member, including learners, has reported since the request that its program
+//! supports the new level: a member that is down may come back with another program. The command names those members,
+//! and apply refuses it if another node is a member by then. A joining node is judged by a leader that has applied its
+//! whole log, under the same lock.
+
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_info;
+
+use super::change::{MemberChangeError, MemberChangeResult};
+use super::reconfiguration::{APPLY_LIMIT, COMMIT_LIMIT, unchanged};
+use super::safety_rules;
+use crate::network::Rejection;
+use crate::propose::Attempt;
+use crate::replica::Replica;
+use crate::{CommandBody, FeatureLevel, ProposeError, RaiseLevel, RaiseRefusal};
+
+impl Replica {
+    /// Raises the cluster to `to`.
+    pub(super) async fn raise_level(&self, to: FeatureLevel) -> Result<MemberChangeResult, MemberChangeError> {
+        let membership = self.settled_membership().await?;
+        self.log_applied().await?;
+        let level = self.settings().level;
+        if to == level {
+            return Ok(unchanged(&membership));
+        }
+        if to < level {
+            return Err(MemberChangeError::LevelPassed { level });
+        }
+        let own = self.peers().announcement().levels;
+        let (membership, ()) = self
+            .judged(|membership, asked| safety_rules::supports(membership, own, &self.peers().heard(), to, asked))
+            .await?;
+        let members = membership.members.keys().copied().collect();
+        let raise = CommandBody::from(RaiseLevel { to, members });
+        // Proposed only here, since another leader might just be admitting a member that does not support it.
+        let proposed = tokio::time::timeout(COMMIT_LIMIT, self.proposer().propose_here(rand::random(), raise)).await;
+        let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
+        match proposed.map_err(unknown)? {
+            Attempt::Applied(applied) => {
+                let settled = applied.settle::<RaiseLevel>();
+                match settled.map_err(|unsettled| MemberChangeError::Unknown(unsettled.to_string()))?.outcome {
+                    Ok(()) => {
+                        log_info!(level = %to, "the feature level was raised");
+                        Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
+                    }
+                    Err(RaiseRefusal::Passed { current }) => Err(MemberChangeError::LevelPassed { level: current }),
+                    Err(RaiseRefusal::MembersChanged) => Err(MemberChangeError::Busy),
+                }
+            }
+            Attempt::GivenUp(ProposeError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
+            Attempt::GivenUp(
+                ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. },
+            ) => Err(MemberChangeError::Busy),
+            Attempt::Rejected(Rejection::NotLeader { leader }) => Err(MemberChangeError::NotLeader { leader }),
+            Attempt::Rejected(Rejection::NotConfirmed(_)) => Err(self.not_leader()),
+        }
+    }
+
+    /// Waits until this leader has applied its whole log: until then it may not know entries from before its term.
+    pub(super) async fn log_applied(&self) -> Result<(), MemberChangeError> {
+        let end = self.membership().last_log;
+        let mut applied = self.applied();
+        let reached = applied.wait_for(|mark| mark.revision.index() >= end);
+        let waited =
+            tokio::time::timeout_at((monotonic() + APPLY_LIMIT).into(), reached).await.is_ok_and(|r| r.is_ok());
+        match waited {
+            _ if !self.membership().leads => Err(self.not_leader()),
+            true => Ok(()),
+            false => Err(MemberChangeError::Busy),
+        }
+    }
+}

@@ -1,0 +1,647 @@
+//! Connections to the other nodes.
+//!
+//! One lazily opened HTTP/2 connection for each address and [`TrafficClass`], so that a snapshot or a large append never delays
+//! a heartbeat. A late answer does not end a connection, but [silence](SILENCE) does: after a partition the next call starts
+//! with a new connection instead of waiting for TCP's backoff.
+//!
+//! Messages that are frequent go over one long-lived [stream](MessageStream) of their connection. Whatever cannot go there at
+//! the moment is a call of its own: while the stream is being opened, or if the other node's version has none.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::io;
+use std::io::IoSlice;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::client::legacy::connect::HttpConnector;
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::security::{Pem, Tls};
+use quorate_wire::quorate::peer::peer_service_client::PeerServiceClient;
+use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::{Code, Response, Status};
+use tower::util::MapResponse;
+
+use super::envelope::NodeRemoval;
+use super::message_stream::MessageStream;
+use super::peers::PEER_MESSAGE_BYTES;
+use super::transport::{CallError, Rpc, Transport};
+use crate::codec::RECORD_BYTES;
+
+/// Longer than the one second after which TCP retries when the first packet was lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a heartbeat's late answer is awaited: it is useless to the sender, but shows that the connection works.
+const LATE_HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// All connections of one node.
+#[derive(Default)]
+pub struct Connections {
+    tls: Option<Arc<Tls>>,
+    lines: ConnectionPool,
+}
+
+#[derive(Default, Clone)]
+struct ConnectionPool(Arc<Mutex<OpenConnections>>);
+
+#[derive(Default)]
+struct OpenConnections {
+    /// The certificates that the connections below present and trust.
+    pem: Option<Arc<Pem>>,
+    lines: BTreeMap<(TrafficClass, String), PeerConnection>,
+}
+
+impl Connections {
+    /// Creates connections that are encrypted with the certificates that `tls` has when each one is opened; unencrypted
+    /// without `tls`.
+    #[must_use]
+    pub fn new(tls: Option<Arc<Tls>>) -> Self {
+        Self { tls, lines: ConnectionPool::default() }
+    }
+
+    fn line(&self, lane: TrafficClass, address: &str) -> Result<PeerConnection, CallError> {
+        let pem = self.tls.as_ref().map(|tls| tls.pem());
+        let mut open = self.lines.0.lock();
+        // A channel reconnects by itself, and would keep using its original certificate.
+        if pem.as_ref().map(Arc::as_ptr) != open.pem.as_ref().map(Arc::as_ptr) {
+            *open = OpenConnections { pem: pem.clone(), lines: BTreeMap::new() };
+        }
+        let key = (lane, address.to_owned());
+        let known = open.lines.get(&key);
+        if let Some(line) = known.filter(|line| !line.is_silent()) {
+            return Ok(line.clone());
+        }
+        let line = PeerConnection::new(lane, connect(lane, address, pem.as_deref())?, known.is_some());
+        open.lines.insert(key, line.clone());
+        Ok(line)
+    }
+}
+
+impl ConnectionPool {
+    /// Waits for the outcome of `call` on `line`, until the line is abandoned.
+    async fn outcome<T>(
+        &self,
+        line: &PeerConnection,
+        address: String,
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        line.asked();
+        let outcome = tokio::select! {
+            outcome = call => outcome,
+            () = line.given_up() => {
+                return Err(CallError::Lost { address, reason: "the connection was interrupted".into() });
+            }
+        };
+        let answered = outcome.as_ref().err().is_none_or(CallError::is_refusal);
+        // Appends that were pending when the connections were interrupted may be waiting for TCP's backoff; they can be
+        // repeated safely.
+        if line.ended(answered)
+            && line.lane() == TrafficClass::Control
+            && let Some(log) = self.0.lock().lines.remove(&(TrafficClass::Log, address))
+        {
+            log.give_up();
+        }
+        outcome
+    }
+}
+
+fn client(line: &PeerConnection) -> PeerServiceClient<Channel> {
+    let client = PeerServiceClient::new(line.channel());
+    client.max_decoding_message_size(PEER_MESSAGE_BYTES).max_encoding_message_size(PEER_MESSAGE_BYTES)
+}
+
+/// Sends `envelope` over the stream of `line`, or else as a call of its own.
+async fn deliver(line: &PeerConnection, rpc: Rpc, address: &str, envelope: Envelope) -> Result<Reply, CallError> {
+    let envelope = match line.over_stream(address, envelope).await {
+        Ok(outcome) => return outcome,
+        Err(envelope) => envelope,
+    };
+    let mut client = client(line);
+    let outcome = match rpc {
+        Rpc::Heartbeat | Rpc::Raft | Rpc::Snapshot => client.raft(envelope).await,
+        Rpc::Propose => client.propose(envelope).await,
+        Rpc::ProposeMany => client.propose_many(envelope).await,
+        Rpc::ReadIndex => client.read_index(envelope).await,
+        Rpc::Admit => client.admit(envelope).await,
+        Rpc::Promote => client.promote(envelope).await,
+        Rpc::ChangeMembers => client.change_members(envelope).await,
+        Rpc::Status => client.status(envelope).await,
+        Rpc::Points => client.points(envelope).await,
+    };
+    outcome.map(Response::into_inner).map_err(|status| classify(address.to_owned(), &status))
+}
+
+impl Transport for Connections {
+    fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>> {
+        let (lane, lines, address) = (TrafficClass::of(rpc), self.lines.clone(), address.to_owned());
+        let line = self.line(lane, &address);
+        let lost = address.clone();
+        let call = async move {
+            let line = line?;
+            lines.outcome(&line, address.clone(), deliver(&line, rpc, &address, envelope)).await
+        };
+        if rpc != Rpc::Heartbeat {
+            return call.boxed();
+        }
+        // In a task of its own: the caller may not need a late answer, but the connection does.
+        async move {
+            let heard = tokio::spawn(tokio::time::timeout(LATE_HEARTBEAT, call)).await;
+            let late = || Err(CallError::Lost { address: lost, reason: format!("no reply within {LATE_HEARTBEAT:?}") });
+            heard.ok().and_then(Result::ok).unwrap_or_else(late)
+        }
+        .boxed()
+    }
+
+    fn send_snapshot(
+        &self,
+        address: &str,
+        parts: ReceiverStream<SnapshotPart>,
+    ) -> BoxFuture<'_, Result<Reply, CallError>> {
+        let (line, address) = (self.line(TrafficClass::Snapshot, address), address.to_owned());
+        async move {
+            let line = line?;
+            let mut client = client(&line);
+            let installed = async {
+                let outcome = client.install_snapshot(parts).await;
+                outcome.map(Response::into_inner).map_err(|status| classify(address.clone(), &status))
+            };
+            self.lines.outcome(&line, address.clone(), installed).await
+        }
+        .boxed()
+    }
+
+    fn interrupted(&self, address: &str) -> BoxFuture<'_, ()> {
+        let line =
+            self.lines.0.lock().lines.get(&(TrafficClass::Control, address.to_owned())).map(PeerConnection::sockets);
+        async move {
+            if let Some(sockets) = line {
+                sockets.closed().await;
+            }
+        }
+        .boxed()
+    }
+}
+
+/// Creates a connection that opens with the first call, and the count of its sockets.
+fn connect(lane: TrafficClass, address: &str, pem: Option<&Pem>) -> Result<(Channel, Sockets), CallError> {
+    let scheme = if pem.is_some() { "https" } else { "http" };
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+        .map_err(|e| CallError::NotSent { address: address.into(), reason: format!("not an address: {e}") })?;
+    if let Some(pem) = pem {
+        let mut tls = ClientTlsConfig::new().identity(Identity::from_pem(&pem.certificate, &pem.key));
+        if let Some(ca) = &pem.ca {
+            tls = tls.ca_certificate(Certificate::from_pem(ca));
+        }
+        endpoint = endpoint
+            .tls_config(tls)
+            .map_err(|e| CallError::NotSent { address: address.into(), reason: format!("no TLS: {e}") })?;
+    }
+    let (interval, timeout) = lane.pings();
+    let endpoint = endpoint
+        .http2_keep_alive_interval(interval)
+        .keep_alive_timeout(timeout)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(8 << 20);
+    let mut tcp = HttpConnector::new();
+    // Encrypted connections have another scheme, which tonic handles.
+    tcp.enforce_http(false);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    tcp.set_nodelay(true);
+    let sockets = Sockets::default();
+    let counting = sockets.clone();
+    let channel = endpoint.connect_with_connector_lazy(MapResponse::new(tcp, move |io| counting.opened(io)));
+    Ok((channel, sockets))
+}
+
+/// The causes of `status`, with the root last. A status from the other node has none; a local one has the underlying
+/// error.
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
+}
+
+fn classify(address: String, status: &Status) -> CallError {
+    if let Some(error) = causes(status).find(|error| error.is::<tonic::ConnectError>()) {
+        let reason = with_root(error.to_string(), causes(status).last());
+        let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+        return match causes(status).filter_map(|error| error.downcast_ref()).any(refused) {
+            true => CallError::NobodyListens { address, reason },
+            false => CallError::NotSent { address, reason },
+        };
+    }
+    match CallError::of_status(address, status) {
+        CallError::Lost { address, reason } => {
+            CallError::Lost { address, reason: with_root(reason, causes(status).last()) }
+        }
+        said => said,
+    }
+}
+
+/// Adds the root cause: "transport error" alone does not show what to check.
+fn with_root(reason: String, root: Option<&(dyn std::error::Error + 'static)>) -> String {
+    match root.map(ToString::to_string) {
+        Some(root) if !reason.contains(&root) => format!("{reason}: {root}"),
+        _ => reason,
+    }
+}
+
+impl CallError {
+    /// Converts a status that the other node itself answered.
+    #[must_use]
+    pub fn of_status(address: String, status: &Status) -> Self {
+        let reason = status.message().to_owned();
+        if let Some(removal) = NodeRemoval::of_status(status) {
+            return Self::Removed { address, removal };
+        }
+        match status.code() {
+            // The other node's code returns these only before it acts.
+            Code::FailedPrecondition | Code::OutOfRange => Self::Refused { address, reason },
+            Code::Unimplemented | Code::InvalidArgument => Self::NotUnderstood { address, reason },
+            Code::AlreadyExists => Self::AddressTaken { reason },
+            _ => Self::Lost { address, reason },
+        }
+    }
+}
+
+// One connection to another node: its purpose, and whether it still carries answers.
+
+/// A connection for short messages is abandoned after this long without any answer while one is due. TCP would retry by
+/// itself, but after a partition it would wait as long again as the partition lasted.
+const SILENCE: Duration = Duration::from_secs(3);
+/// The same for a connection that carries much data. It has one message at a time, which gets the time that it needs:
+/// the next one begins after its answer or its timeout.
+const LONG_SILENCE: Duration = Duration::from_secs(5);
+
+/// The purpose of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TrafficClass {
+    /// Short messages that must not be delayed: heartbeats, votes, read indexes, and questions.
+    Control,
+    /// The log.
+    Log,
+    /// Snapshots.
+    Snapshot,
+    /// Writes on their way to the leader.
+    Writes,
+    /// Changes to the members, which take long.
+    Members,
+}
+
+impl TrafficClass {
+    pub(super) fn of(rpc: Rpc) -> Self {
+        match rpc {
+            Rpc::Heartbeat | Rpc::ReadIndex | Rpc::Status | Rpc::Points => Self::Control,
+            Rpc::Raft => Self::Log,
+            Rpc::Snapshot => Self::Snapshot,
+            Rpc::Propose | Rpc::ProposeMany => Self::Writes,
+            Rpc::Admit | Rpc::Promote | Rpc::ChangeMembers => Self::Members,
+        }
+    }
+
+    /// The interval between pings on a connection with pending calls, and the time limit for each ping. A ping waits
+    /// behind data that was sent before it, which takes long over a narrow link.
+    pub(super) fn pings(self) -> (Duration, Duration) {
+        match self {
+            Self::Control => (Duration::from_secs(2), Duration::from_secs(3)),
+            Self::Writes | Self::Members => (Duration::from_secs(2), Duration::from_secs(10)),
+            Self::Log | Self::Snapshot => (Duration::from_secs(10), Duration::from_secs(60)),
+        }
+    }
+
+    /// Whether messages go over one long-lived stream. The others are rare, or take long.
+    fn has_stream(self) -> bool {
+        match self {
+            Self::Control | Self::Log | Self::Writes => true,
+            Self::Snapshot | Self::Members => false,
+        }
+    }
+
+    fn silence(self) -> Duration {
+        match self {
+            Self::Control | Self::Writes | Self::Members => SILENCE,
+            Self::Log | Self::Snapshot => LONG_SILENCE,
+        }
+    }
+}
+
+/// A connection. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct PeerConnection {
+    lane: TrafficClass,
+    channel: Channel,
+    sockets: Sockets,
+    state: Arc<Mutex<ConnectionState>>,
+    stream: Arc<Mutex<StreamState>>,
+    /// Where replies are received: with Raft's threads, whoever sends the first message.
+    runtime: tokio::runtime::Handle,
+    given_up: CancellationToken,
+}
+
+/// How long a node gets calls after it did not know streams: it runs an older version, and will be upgraded.
+const WITHOUT_STREAM: Duration = Duration::from_secs(60);
+
+/// The stream of a connection.
+#[derive(Default)]
+enum StreamState {
+    /// The next message opens it.
+    #[default]
+    Absent,
+    /// The other node has not accepted it yet.
+    Opening,
+    Open(MessageStream),
+    /// The other node's version did not know streams at this time.
+    Unsupported(Instant),
+}
+
+/// Lets the next message open a stream if this one is not accepted, or its sender gives up before.
+struct StreamOpening<'a>(&'a Mutex<StreamState>);
+
+impl Drop for StreamOpening<'_> {
+    fn drop(&mut self) {
+        let mut stream = self.0.lock();
+        if matches!(*stream, StreamState::Opening) {
+            *stream = StreamState::Absent;
+        }
+    }
+}
+
+#[derive(Default)]
+struct ConnectionState {
+    /// When the first call since the last answer began.
+    owing_since: Option<Instant>,
+    /// Whether the connection was silent, and has not answered since.
+    interrupted: bool,
+}
+
+impl PeerConnection {
+    /// Creates a line over `channel`, whose sockets are counted. `interrupted`: it replaces a silent one.
+    pub(super) fn new(lane: TrafficClass, (channel, sockets): (Channel, Sockets), interrupted: bool) -> Self {
+        let state = ConnectionState { owing_since: None, interrupted };
+        let (state, stream) = (Arc::new(Mutex::new(state)), Arc::default());
+        let runtime = tokio::runtime::Handle::current();
+        Self { lane, channel, sockets, state, stream, runtime, given_up: CancellationToken::new() }
+    }
+
+    /// Sends `envelope` over the stream, and waits for the outcome. Returns the envelope if it must be a call.
+    async fn over_stream(&self, address: &str, envelope: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
+        // What is too long for a message would end the stream.
+        if !self.lane.has_stream() || envelope.payload.len() > RECORD_BYTES {
+            return Err(envelope);
+        }
+        let sent = {
+            let mut stream = self.stream.lock();
+            match &*stream {
+                StreamState::Open(open) if !open.is_closed() => {
+                    Ok(open.send(envelope).map_err(|envelope| *envelope)?)
+                }
+                StreamState::Opening => return Err(envelope),
+                StreamState::Unsupported(since) if monotonic() < *since + WITHOUT_STREAM => return Err(envelope),
+                StreamState::Open(_) | StreamState::Absent | StreamState::Unsupported(_) => {
+                    *stream = StreamState::Opening;
+                    Err(envelope)
+                }
+            }
+        };
+        match sent {
+            Ok(pending) => Ok(pending.await),
+            Err(first) => self.open_stream(address, first).await,
+        }
+    }
+
+    /// Does the same with the first message, after which the other node accepts the stream or refuses it.
+    async fn open_stream(&self, address: &str, first: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
+        let opening = StreamOpening(&self.stream);
+        let (stream, requests) = MessageStream::new(address.to_owned());
+        let pending = stream.send(first.clone()).map_err(|envelope| *envelope)?;
+        match client(self).exchange(requests).await {
+            Ok(response) => {
+                self.runtime.spawn(stream.receive(response.into_inner(), self.given_up.clone()));
+                *self.stream.lock() = StreamState::Open(stream);
+                drop(opening);
+                Ok(pending.await)
+            }
+            // It has done nothing with the message.
+            Err(status) if status.code() == Code::Unimplemented => {
+                *self.stream.lock() = StreamState::Unsupported(monotonic());
+                Err(first)
+            }
+            Err(status) => Ok(Err(classify(address.to_owned(), &status))),
+        }
+    }
+
+    pub(super) fn lane(&self) -> TrafficClass {
+        self.lane
+    }
+
+    pub(super) fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// The count of its sockets: one while it is connected.
+    pub(super) fn sockets(&self) -> Sockets {
+        self.sockets.clone()
+    }
+
+    /// Records that a call begins.
+    pub(super) fn asked(&self) {
+        self.state.lock().owing_since.get_or_insert_with(monotonic);
+    }
+
+    /// Records that a call ended, with or without an answer from the other node. Returns whether this was the first
+    /// answer after an interruption.
+    pub(super) fn ended(&self, answered: bool) -> bool {
+        let mut state = self.state.lock();
+        state.owing_since = None;
+        let was_interrupted = std::mem::replace(&mut state.interrupted, !answered);
+        answered && was_interrupted
+    }
+
+    /// Whether an answer is due for so long that none can be expected.
+    pub(super) fn is_silent(&self) -> bool {
+        self.state.lock().owing_since.is_some_and(|since| monotonic().duration_since(since) >= self.lane.silence())
+    }
+
+    /// Abandons the connection, and ends its pending calls.
+    pub(super) fn give_up(&self) {
+        self.given_up.cancel();
+    }
+
+    /// Returns once the connection is abandoned.
+    pub(super) fn given_up(&self) -> WaitForCancellationFuture<'_> {
+        self.given_up.cancelled()
+    }
+}
+
+// Counts the open sockets of one connection, so that others can see whether it is connected.
+
+/// The number of open sockets. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Sockets(Arc<watch::Sender<usize>>);
+
+impl Default for Sockets {
+    fn default() -> Self {
+        Self(Arc::new(watch::Sender::new(0)))
+    }
+}
+
+impl Sockets {
+    /// Counts `io` as open until it is dropped.
+    pub(super) fn opened<T>(&self, io: T) -> Socket<T> {
+        self.0.send_modify(|open| *open += 1);
+        Socket { io, sockets: self.clone() }
+    }
+
+    /// Returns once no socket is open.
+    pub(super) async fn closed(&self) {
+        // `self` holds the sender, so this cannot fail.
+        let _ = self.0.subscribe().wait_for(|open| *open == 0).await;
+    }
+}
+
+/// An open socket.
+pub(super) struct Socket<T> {
+    io: T,
+    sockets: Sockets,
+}
+
+impl<T> Drop for Socket<T> {
+    fn drop(&mut self) {
+        self.sockets.0.send_modify(|open| *open -= 1);
+    }
+}
+
+impl<T: Read + Unpin> Read for Socket<T> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_read(cx, into)
+    }
+}
+
+impl<T: Write + Unpin> Write for Socket<T> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write_vectored(cx, bytes)
+    }
+}
+
+#[cfg(test)]
+mod stream_tests;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use futures::FutureExt as _;
+    use tonic::transport::Endpoint;
+    use tonic_types::{ErrorDetails, StatusExt as _};
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_says_of_which_kind_it_is() {
+        let said = |code| CallError::of_status("a:1".to_owned(), &Status::new(code, "why"));
+        let (address, reason) = ("a:1".to_owned(), "why".to_owned());
+        let refused = CallError::Refused { address: address.clone(), reason: reason.clone() };
+        let not_understood = CallError::NotUnderstood { address: address.clone(), reason: reason.clone() };
+        let lost = CallError::Lost { address, reason: reason.clone() };
+        for (code, expected, is_refusal) in [
+            (Code::FailedPrecondition, &refused, true),
+            (Code::OutOfRange, &refused, true),
+            (Code::Unimplemented, &not_understood, true),
+            (Code::InvalidArgument, &not_understood, true),
+            (Code::AlreadyExists, &CallError::AddressTaken { reason }, true),
+            (Code::Unavailable, &lost, false),
+            (Code::Unknown, &lost, false),
+        ] {
+            let found = said(code);
+            assert_eq!((&found, found.is_refusal()), (expected, is_refusal), "{code:?}");
+        }
+    }
+
+    #[test]
+    fn what_stands_between_two_nodes_removes_none() {
+        let said = |status: &Status| CallError::of_status("a:1".to_owned(), status);
+        let removal = NodeRemoval::new(0xfeed, 3);
+        assert_eq!(said(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
+        let who = [("lineage", "feed"), ("node_id", "3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let forbidden = ErrorDetails::with_error_info("FORBIDDEN", "proxy", HashMap::from(who));
+        let proof = removal.to_status().details().to_vec();
+        for status in [
+            Status::permission_denied("node 3 was removed from the cluster"),
+            Status::with_details(Code::PermissionDenied, "", b"\xff\x01nonsense".to_vec().into()),
+            Status::with_details(Code::Unavailable, "", proof.into()),
+            Status::with_error_details(Code::PermissionDenied, "", forbidden),
+        ] {
+            assert!(matches!(said(&status), CallError::Lost { .. }), "{status:?}");
+        }
+    }
+
+    fn line(interrupted: bool) -> PeerConnection {
+        let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+        PeerConnection::new(TrafficClass::Control, (channel, Sockets::default()), interrupted)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_ends_a_connection_and_a_late_answer_does_not() {
+        let (line, almost) = (line(false), SILENCE - Duration::from_millis(1));
+        assert!(!line.is_silent(), "nothing was asked");
+        line.asked();
+        tokio::time::advance(almost).await;
+        line.asked();
+        assert!(!line.is_silent());
+        line.ended(true);
+        tokio::time::advance(SILENCE).await;
+        assert!(!line.is_silent(), "nothing was asked since the answer");
+        line.asked();
+        tokio::time::advance(almost).await;
+        line.asked();
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert!(line.is_silent(), "the first of the questions counts");
+    }
+
+    #[tokio::test]
+    async fn the_first_answer_after_an_interruption_is_told_apart() {
+        let fresh = line(false);
+        assert!(!fresh.ended(true));
+        assert!(!fresh.ended(false) && fresh.ended(true) && !fresh.ended(true));
+        let replaced = line(true);
+        assert!(replaced.ended(true) && !replaced.ended(true));
+    }
+
+    #[test]
+    fn it_is_closed_when_the_last_socket_is() {
+        let sockets = Sockets::default();
+        assert!(sockets.closed().now_or_never().is_some(), "there was none yet");
+        let (first, second) = (sockets.opened(()), sockets.opened(()));
+        drop(first);
+        assert!(sockets.closed().now_or_never().is_none());
+        drop(second);
+        assert!(sockets.closed().now_or_never().is_some());
+    }
+}

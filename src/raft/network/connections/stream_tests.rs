@@ -1,0 +1,251 @@
+//! Messages between a node and another one, over sockets.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::join_all;
+use openraft::ChangeMembers;
+use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, TlsFiles};
+use tempfile::TempDir;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tower::Service as _;
+
+use super::super::envelope::MessageKind;
+use super::*;
+use crate::testing::lone_member;
+use crate::{NodeAddress, PeerServer, Replica, codec};
+
+const LIMIT: Duration = Duration::from_secs(10);
+/// The calls of the service, by their names.
+const EXCHANGE: &str = "Exchange";
+const READ_INDEX: &str = "ReadIndex";
+
+/// A member of a cluster of one, which counts its calls.
+struct Member {
+    address: String,
+    replica: Arc<Replica>,
+    calls: Arc<Calls>,
+    stop: CancellationToken,
+    serving: JoinHandle<Result<(), tonic::transport::Error>>,
+    _dir: TempDir,
+}
+
+#[derive(Default)]
+struct Calls {
+    by_name: Mutex<BTreeMap<String, usize>>,
+    /// Whether it knows no streams, like earlier versions.
+    is_old: AtomicBool,
+}
+
+impl Member {
+    async fn start(tls: Option<Arc<Tls>>) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, replica) = lone_member(dir.path()).await;
+        let leads = replica.raft().wait(Some(LIMIT));
+        leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("localhost:{}", listener.local_addr().unwrap().port());
+        let limits = ConnectionLimits { most: 10, most_from_one: None };
+        let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls };
+        let listener = Listener::new(listener, settings).unwrap();
+        let (calls, stop) = (Arc::new(Calls::default()), CancellationToken::new());
+        let serving = tokio::spawn(serve(listener, server, Arc::clone(&calls), stop.clone()));
+        Self { address, replica, calls, stop, serving, _dir: dir }
+    }
+
+    fn calls(&self, name: &str) -> usize {
+        self.calls.by_name.lock().get(name).copied().unwrap_or(0)
+    }
+
+    /// A question for the read index of this member.
+    fn question(&self) -> Envelope {
+        let to = self.replica.identity().node_id;
+        self.replica.peers().envelope(to, MessageKind::ReadIndex, codec::encode(&()))
+    }
+
+    async fn ask(&self, connections: &Connections, question: Envelope) -> Result<Reply, CallError> {
+        let asked = connections.call(Rpc::ReadIndex, &self.address, question);
+        tokio::time::timeout(LIMIT, asked).await.expect("an answer")
+    }
+}
+
+/// Serves as a node does, behind a layer that counts the calls.
+async fn serve(
+    listener: Listener,
+    server: PeerServer,
+    calls: Arc<Calls>,
+    stop: CancellationToken,
+) -> Result<(), tonic::transport::Error> {
+    let counted = tower::layer::layer_fn(move |routes: Routes| {
+        let calls = Arc::clone(&calls);
+        tower::service_fn(move |request: http::Request<Body>| {
+            let name = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+            let refused = name == EXCHANGE && calls.is_old.load(Ordering::SeqCst);
+            *calls.by_name.lock().entry(name).or_default() += 1;
+            let mut routes = routes.clone();
+            async move { if refused { Ok(Status::unimplemented("").into_http()) } else { routes.call(request).await } }
+        })
+    });
+    let streams = server.clone();
+    let stop = async move {
+        stop.cancelled().await;
+        streams.end_streams();
+    };
+    let router = Server::builder().layer(counted).add_service(server.into_service());
+    router.serve_with_incoming_shutdown(listener.into_stream(), stop).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
+    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    for _ in 0..5 {
+        member.ask(&connections, member.question()).await.unwrap();
+    }
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 0));
+    let long = Envelope { payload: vec![0; RECORD_BYTES + 1], ..member.question() };
+    member.ask(&connections, long).await.unwrap();
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 1));
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_that_come_together_open_one_stream() {
+    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let replies = join_all((0..50).map(|_| member.ask(&connections, member.question()))).await;
+    assert!(replies.iter().all(Result::is_ok), "{replies:?}");
+    assert_eq!(member.calls(EXCHANGE), 1);
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_streams_gets_calls_for_a_minute() {
+    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    member.calls.is_old.store(true, Ordering::SeqCst);
+    for _ in 0..5 {
+        member.ask(&connections, member.question()).await.unwrap();
+    }
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 5));
+    member.calls.is_old.store(false, Ordering::SeqCst);
+    let line = connections.line(TrafficClass::Control, &member.address).unwrap();
+    let before = monotonic().checked_sub(WITHOUT_STREAM).expect("the machine has run for so long");
+    *line.stream.lock() = StreamState::Unsupported(before);
+    member.ask(&connections, member.question()).await.unwrap();
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 5));
+    member.replica.shutdown().await;
+}
+
+/// Also as the first message, which then opens no stream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_message_is_checked_for_cluster_addressee_and_kind() {
+    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let foreign = || {
+        let of = member.question();
+        let (lineage, to) = (of.lineage + 1, of.to + 1);
+        [Envelope { lineage, ..of.clone() }, Envelope { to, ..of.clone() }, Envelope { kind: 999, ..of }]
+    };
+    for is_open in [false, true] {
+        for (at, message) in foreign().into_iter().enumerate() {
+            let refused = member.ask(&connections, message).await.unwrap_err();
+            assert_eq!(matches!(refused, CallError::Refused { .. }), at < 2, "{refused}");
+            assert_eq!(matches!(refused, CallError::NotUnderstood { .. }), at == 2, "{refused}");
+            let line = connections.line(TrafficClass::Control, &member.address).unwrap();
+            assert_eq!(matches!(*line.stream.lock(), StreamState::Open(_)), is_open);
+        }
+        member.ask(&connections, member.question()).await.unwrap();
+    }
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (4, 0), "three were refused");
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
+    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let question = || Envelope { from: 2, ..member.question() };
+    let change = |change| member.replica.raft().change_membership(change, true);
+    change(ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]))).await.unwrap();
+    member.ask(&connections, question()).await.unwrap();
+    let index = change(ChangeMembers::RemoveNodes(BTreeSet::from([2]))).await.unwrap().log_id.index;
+    member.replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
+    let removal = NodeRemoval::new(member.replica.identity().lineage, 2);
+    let removed = Err(CallError::Removed { address: member.address.clone(), removal });
+    assert_eq!(member.ask(&connections, question()).await, removed);
+    assert_eq!(member.ask(&Connections::new(None), question()).await, removed);
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_stream_does_not_keep_a_node_from_stopping() {
+    let (mut member, connections) = (Member::start(None).await, Connections::new(None));
+    member.ask(&connections, member.question()).await.unwrap();
+    member.stop.cancel();
+    let ended = tokio::time::timeout(LIMIT, &mut member.serving).await;
+    ended.expect("it ends while the other node has the stream").unwrap().unwrap();
+    let error = member.ask(&connections, member.question()).await.unwrap_err();
+    assert!(matches!(error, CallError::NobodyListens { .. }), "{error}");
+    member.replica.shutdown().await;
+}
+
+/// Passes connections on until it is told to cut them.
+async fn pass_on(to: String, cut: CancellationToken) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("localhost:{}", listener.local_addr().unwrap().port());
+    tokio::spawn(async move {
+        let mut cut = Some(cut);
+        while let Ok((mut from, _)) = listener.accept().await {
+            let (to, cut) = (to.clone(), cut.take().unwrap_or_default());
+            tokio::spawn(async move {
+                let mut to = TcpStream::connect(to).await.unwrap();
+                cut.run_until_cancelled(tokio::io::copy_bidirectional(&mut from, &mut to)).await;
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_stream_that_broke_the_next_message_opens_another() {
+    let (mut member, connections, cut) = (Member::start(None).await, Connections::new(None), CancellationToken::new());
+    member.address = pass_on(member.address.clone(), cut.clone()).await;
+    member.ask(&connections, member.question()).await.unwrap();
+    let line = connections.line(TrafficClass::Control, &member.address).unwrap();
+    cut.cancel();
+    tokio::time::timeout(LIMIT, line.sockets().closed()).await.expect("the connection ends");
+    let is_closed = || matches!(&*line.stream.lock(), StreamState::Open(stream) if stream.is_closed());
+    while !is_closed() {
+        tokio::task::yield_now().await;
+    }
+    member.ask(&connections, member.question()).await.unwrap();
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_ends_when_certificates_are_renewed() {
+    let folder = tempfile::tempdir().unwrap();
+    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let file = |name: &str, content: String| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, content).unwrap();
+        path
+    };
+    let (certificate, key) = (file("c.pem", made.cert.pem()), file("c.key", made.signing_key.serialize_pem()));
+    let files = TlsFiles { certificate: certificate.clone(), key, ca: Some(file("ca.pem", made.cert.pem())) };
+    let load = || Arc::new(Tls::load(files.clone(), Protocol::Http2).unwrap());
+    let (member, ours) = (Member::start(Some(load())).await, load());
+    let connections = Connections::new(Some(Arc::clone(&ours)));
+    for _ in 0..2 {
+        member.ask(&connections, member.question()).await.unwrap();
+    }
+    let before = connections.line(TrafficClass::Control, &member.address).unwrap().sockets();
+    file("ca.pem", made.cert.pem() + &made.cert.pem());
+    assert!(ours.reload().unwrap());
+    member.ask(&connections, member.question()).await.unwrap();
+    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
+    tokio::time::timeout(LIMIT, before.closed()).await.expect("the connection with the old certificate ends");
+    member.replica.shutdown().await;
+}

@@ -1,0 +1,297 @@
+//! The envelope around every message between nodes, and the payloads that are not openraft's.
+//!
+//! An envelope for another cluster or another node is refused before its payload is read: a node whose disk was wiped,
+//! or that has the address of another, can neither vote nor acknowledge in another node's name.
+
+use std::collections::HashMap;
+
+use quorate_core::model::{Locality, PlaceName};
+use quorate_wire::quorate::peer::{Announcement as Message, Envelope};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
+
+use crate::{FeatureLevel, NodeAddress, SupportedLevels};
+
+/// Which message a payload holds. Numbers are append-only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MessageKind {
+    Append = 1,
+    Vote = 2,
+    PreVote = 3,
+    TransferLeader = 4,
+    Snapshot = 5,
+    Propose = 6,
+    ReadIndex = 7,
+    Admit = 8,
+    Promote = 9,
+    ChangeMembers = 10,
+    Status = 11,
+    ProposeMany = 12,
+    SnapshotHave = 13,
+    SnapshotRest = 14,
+    DelegateSnapshot = 15,
+    Points = 16,
+}
+
+impl MessageKind {
+    /// Whether the message is sent on behalf of a client's request, and belongs to the trace of that request.
+    pub(super) fn is_for_a_request(self) -> bool {
+        matches!(self, Self::Propose | Self::ReadIndex | Self::ChangeMembers)
+    }
+
+    pub(crate) fn of(envelope: &Envelope) -> Result<Self, Status> {
+        const ALL: [MessageKind; 16] = [
+            MessageKind::Append,
+            MessageKind::Vote,
+            MessageKind::PreVote,
+            MessageKind::TransferLeader,
+            MessageKind::Snapshot,
+            MessageKind::Propose,
+            MessageKind::ReadIndex,
+            MessageKind::Admit,
+            MessageKind::Promote,
+            MessageKind::ChangeMembers,
+            MessageKind::Status,
+            MessageKind::ProposeMany,
+            MessageKind::SnapshotHave,
+            MessageKind::SnapshotRest,
+            MessageKind::DelegateSnapshot,
+            MessageKind::Points,
+        ];
+        let known = ALL.into_iter().find(|kind| *kind as u32 == envelope.kind);
+        known.ok_or_else(|| {
+            Status::unimplemented(format!(
+                "this version does not know message kind {}: upgrade this node",
+                envelope.kind
+            ))
+        })
+    }
+}
+
+/// The identity of a node, in every message that it sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PeerIdentity {
+    /// The cluster's lineage; 0 before the node belongs to one.
+    pub lineage: u64,
+    /// The node's id; 0 before it has one.
+    pub node_id: u64,
+}
+
+impl PeerIdentity {
+    /// Refuses an envelope that is not for this node.
+    pub(super) fn check(self, envelope: &Envelope, kind: MessageKind) -> Result<(), Status> {
+        // A joining node belongs to no cluster yet, and knows members only by their addresses.
+        let stranger = kind == MessageKind::Admit && envelope.lineage == 0;
+        let anyone = matches!(kind, MessageKind::Admit | MessageKind::Promote) && envelope.to == 0;
+        if envelope.lineage != self.lineage && !stranger {
+            return Err(Status::failed_precondition(format!(
+                "this node belongs to cluster {:016x}, but the message is from another cluster, {:016x}: check the peer \
+                 addresses",
+                self.lineage, envelope.lineage
+            )));
+        }
+        if envelope.to != self.node_id && !anyone {
+            return Err(Status::failed_precondition(format!(
+                "this node has id {}, but the message is for node {}: its address now belongs to another node",
+                self.node_id, envelope.to
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// The error details in [`NodeRemoval::to_status`], which only a node writes.
+const DOMAIN: &str = "quorate.peer";
+const REMOVED: &str = "NODE_REMOVED";
+const LINEAGE: &str = "lineage";
+const NODE_ID: &str = "node_id";
+
+/// A node's statement that another one was removed from their cluster.
+///
+/// A node that receives it never serves again, so a status code is not enough: anything between two nodes can answer
+/// with a code, such as a proxy that forbids a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeRemoval(PeerIdentity);
+
+impl NodeRemoval {
+    /// States that node `node_id` of the cluster `lineage` was removed.
+    pub(super) fn new(lineage: u64, node_id: u64) -> Self {
+        Self(PeerIdentity { lineage, node_id })
+    }
+
+    /// Whether `identity` was removed.
+    pub(super) fn is_of(self, identity: PeerIdentity) -> bool {
+        self.0 == identity
+    }
+
+    /// Encodes it as a status.
+    pub(super) fn to_status(self) -> Status {
+        let PeerIdentity { lineage, node_id } = self.0;
+        let who =
+            HashMap::from([(LINEAGE.to_owned(), format!("{lineage:016x}")), (NODE_ID.to_owned(), node_id.to_string())]);
+        let details = ErrorDetails::with_error_info(REMOVED, DOMAIN, who);
+        let message = format!("node {node_id} was removed from the cluster");
+        Status::with_error_details(Code::PermissionDenied, message, details)
+    }
+
+    /// Reads it from `status`, if it is there.
+    pub(super) fn of_status(status: &Status) -> Option<Self> {
+        let info = status.get_details_error_info().filter(|_| status.code() == Code::PermissionDenied)?;
+        if (info.domain.as_str(), info.reason.as_str()) != (DOMAIN, REMOVED) {
+            return None;
+        }
+        let lineage = u64::from_str_radix(info.metadata.get(LINEAGE)?, 16).ok()?;
+        Some(Self::new(lineage, info.metadata.get(NODE_ID)?.parse().ok()?))
+    }
+}
+
+/// The request of a node without a cluster for an id.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct AdmitRequest {
+    pub address: NodeAddress,
+}
+
+/// The data that a node needs to become a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AdmitReply {
+    pub lineage: u64,
+    pub node_id: u64,
+}
+
+/// The request of an admitted node to become a learner, and then perhaps a voter.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PromoteRequest {
+    pub node_id: u64,
+    pub address: NodeAddress,
+    /// Whether it wants a vote.
+    pub voter: bool,
+}
+
+/// Why the node that was asked refused. It certainly did nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Rejection {
+    /// Another node leads, or none does.
+    NotLeader {
+        /// The leader, as far as it is known.
+        leader: Option<(u64, NodeAddress)>,
+    },
+    /// The leader could not confirm with a quorum that it leads.
+    NotConfirmed(String),
+}
+
+// The announcement that a node sends with every message and every reply: its supported feature levels, and its
+// locality.
+
+/// What a node announces about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Announcement {
+    /// The feature levels that its program supports.
+    pub levels: SupportedLevels,
+    /// Its locality, as its operator set it.
+    pub locality: Locality,
+}
+
+impl Announcement {
+    /// The announcement of a node that sends none, because its version does not know levels.
+    #[must_use]
+    pub fn none() -> Self {
+        Self { levels: SupportedLevels::UNANNOUNCED, locality: Locality::default() }
+    }
+
+    pub(super) fn to_message(&self) -> Message {
+        let text = |name: &Option<PlaceName>| name.as_ref().map_or_else(String::new, ToString::to_string);
+        Message {
+            lowest_level: self.levels.lowest.number(),
+            highest_level: self.levels.highest.number(),
+            region: text(&self.locality.region),
+            zone: text(&self.locality.zone),
+            clock_ms: 0,
+        }
+    }
+
+    /// Reads another node's announcement. An invalid name counts as absent.
+    pub(super) fn of_message(message: Option<&Message>) -> Self {
+        let Some(message) = message else { return Self::none() };
+        let (lowest, highest) = (FeatureLevel::new(message.lowest_level), FeatureLevel::new(message.highest_level));
+        let name = |text: &str| PlaceName::new(text).ok();
+        Self {
+            levels: SupportedLevels { lowest, highest },
+            locality: Locality { region: name(&message.region), zone: name(&message.zone) },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_for_one_node_of_one_cluster() {
+        let me = PeerIdentity { lineage: 7, node_id: 2 };
+        // The kind, the cluster and the node that the message is for, and whether it is this one.
+        let cases = [
+            (MessageKind::Append, 7, 2, true),
+            (MessageKind::Append, 7, 3, false),
+            (MessageKind::Append, 7, 0, false),
+            (MessageKind::Append, 8, 2, false),
+            (MessageKind::Append, 0, 2, false),
+            (MessageKind::Vote, 0, 0, false),
+            (MessageKind::Propose, 8, 2, false),
+            (MessageKind::Status, 7, 0, false),
+            (MessageKind::Admit, 0, 0, true),
+            (MessageKind::Admit, 7, 0, true),
+            (MessageKind::Admit, 8, 0, false),
+            (MessageKind::Admit, 0, 3, false),
+            (MessageKind::Promote, 7, 0, true),
+            (MessageKind::Promote, 7, 2, true),
+            (MessageKind::Promote, 7, 3, false),
+            (MessageKind::Promote, 0, 0, false),
+        ];
+        for (kind, lineage, to, expected) in cases {
+            let envelope = Envelope { lineage, to, ..Envelope::default() };
+            let checked = me.check(&envelope, kind);
+            assert_eq!(checked.is_ok(), expected, "{kind:?} for {lineage}/{to}: {checked:?}");
+        }
+    }
+
+    #[test]
+    fn a_removal_is_heard_from_a_node_and_from_nothing_else() {
+        let removal = NodeRemoval::new(0xab, 3);
+        let said = removal.to_status();
+        assert_eq!(NodeRemoval::of_status(&said), Some(removal));
+        let info = said.get_details_error_info().expect("it has details");
+        let with = |code, domain: &str, reason: &str| {
+            Status::with_error_details(code, "", ErrorDetails::with_error_info(reason, domain, info.metadata.clone()))
+        };
+        for other in [
+            Status::permission_denied("by a proxy"),
+            with(Code::PermissionDenied, "elsewhere", REMOVED),
+            with(Code::PermissionDenied, DOMAIN, "FORBIDDEN"),
+            with(Code::Unavailable, DOMAIN, REMOVED),
+        ] {
+            assert_eq!(NodeRemoval::of_status(&other), None, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn an_announcement_arrives_as_it_was_made() {
+        let place = |name| Some(PlaceName::new(name).unwrap());
+        for (region, zone) in [(None, None), (place("north"), place("n-1")), (None, place("n-1"))] {
+            let levels = SupportedLevels { lowest: FeatureLevel::new(2), highest: FeatureLevel::new(7) };
+            let made = Announcement { levels, locality: Locality { region, zone } };
+            assert_eq!(Announcement::of_message(Some(&made.to_message())), made);
+        }
+    }
+
+    #[test]
+    fn nothing_and_nonsense_promise_the_least() {
+        assert_eq!(Announcement::of_message(None), Announcement::none());
+        assert!(SupportedLevels::UNANNOUNCED.include(FeatureLevel::FIRST));
+        assert!(!SupportedLevels::UNANNOUNCED.include(FeatureLevel::LOCALITIES));
+        let odd = Message { region: "no such place".into(), zone: "x".repeat(5000), ..Message::default() };
+        let taken = Announcement::of_message(Some(&odd));
+        assert!(taken.locality.is_empty());
+        assert!(!taken.levels.include(FeatureLevel::FIRST), "it supports no level at all");
+    }
+}

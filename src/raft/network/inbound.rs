@@ -1,0 +1,486 @@
+//! The service that answers the other nodes.
+//!
+//! Until this node is a member it refuses all requests: it has no vote and no log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::storage::Snapshot as RaftSnapshot;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_error;
+use quorate_runtime::telemetry::{TRACE, continue_trace};
+use quorate_storage::store::FileEntry;
+use quorate_wire::quorate::peer::peer_service_server::{PeerService, PeerServiceServer};
+use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart, StreamReply, StreamRequest, snapshot_part};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Request, Response, Status, Streaming};
+use tracing::{Instrument as _, Span};
+
+use super::envelope::{AdmitReply, AdmitRequest, Announcement, MessageKind, NodeRemoval, PromoteRequest, Rejection};
+use super::message_stream::replies;
+use super::peers::PEER_MESSAGE_BYTES;
+use super::snapshot_delegation::Delegation;
+use crate::codec::RECORD_BYTES;
+use crate::enforcement::PointRequest;
+use crate::forward::ForwardedProposal;
+use crate::members::JoinRequest;
+use crate::openraft_types::{SnapshotMeta, TypeConfig, Vote};
+use crate::replica::Replica;
+use crate::snapshot::SnapshotFiles;
+use crate::{CommandBody, MemberChange, MemberChangeError, SupportedLevels, blocking, codec};
+
+/// Time limit for the first message of a stream, which decides whether the stream is accepted.
+const FIRST_MESSAGE: Duration = Duration::from_secs(10);
+/// Time limit for a forwarded request on this node; the sender has the real deadline and cancels by itself.
+const FORWARDED: Duration = Duration::from_secs(30);
+
+/// The service for the replica of this node, once there is one.
+#[derive(Clone, Default)]
+pub struct PeerServer {
+    replica: Arc<OnceCell<Arc<Replica>>>,
+    report: Arc<OnceCell<StatusReporter>>,
+    /// Ends the streams of the other nodes.
+    stop: CancellationToken,
+}
+
+/// Returns the node's status, in bytes that the API layer understands.
+type StatusReporter = Box<dyn Fn() -> Vec<u8> + Send + Sync>;
+
+impl PeerServer {
+    /// Starts answering for `replica`. A node becomes a member only once.
+    pub fn serve_for(&self, replica: Arc<Replica>) {
+        let first = self.replica.set(replica).is_ok();
+        assert!(first, "a node becomes a member only once");
+    }
+
+    /// Sets the function that reports the status of this node to others. Only the first call counts.
+    pub fn report_with(&self, report: impl Fn() -> Vec<u8> + Send + Sync + 'static) {
+        let _ = self.report.set(Box::new(report));
+    }
+
+    /// Ends the streams of the other nodes as soon as what they have asked is answered. Without this, a stream would keep the
+    /// listener from stopping.
+    pub fn end_streams(&self) {
+        self.stop.cancel();
+    }
+
+    /// Answers a message that came over a stream as the call for its kind does.
+    async fn answer(&self, envelope: Envelope) -> Result<Reply, Status> {
+        let (kind, request) = (MessageKind::of(&envelope)?, Request::new(envelope));
+        let reply = match kind {
+            MessageKind::Append | MessageKind::Vote | MessageKind::PreVote | MessageKind::TransferLeader => {
+                self.raft(request).await
+            }
+            MessageKind::Propose => self.propose(request).await,
+            MessageKind::ProposeMany => self.propose_many(request).await,
+            MessageKind::ReadIndex => self.read_index(request).await,
+            MessageKind::Status => self.status(request).await,
+            MessageKind::Points => self.points(request).await,
+            MessageKind::Snapshot
+            | MessageKind::SnapshotHave
+            | MessageKind::SnapshotRest
+            | MessageKind::DelegateSnapshot
+            | MessageKind::Admit
+            | MessageKind::Promote
+            | MessageKind::ChangeMembers => Err(unexpected(kind)),
+        };
+        let reply = reply?.into_inner();
+        // The other node would end the stream, and with it all other calls.
+        match reply.payload.len() {
+            0..=RECORD_BYTES => Ok(reply),
+            bytes => Err(Status::out_of_range(format!("the reply has {bytes} bytes, at most {RECORD_BYTES} are sent"))),
+        }
+    }
+
+    /// Receives a snapshot from another node: a header, then the bytes of its files. If the sender has asked before
+    /// which part is already here, it sends only the rest.
+    pub async fn take_snapshot(
+        &self,
+        mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
+    ) -> Result<Reply, Status> {
+        let Some(SnapshotPart { part: Some(snapshot_part::Part::Header(header)) }) = parts.try_next().await? else {
+            return Err(Status::invalid_argument("a snapshot begins with its header"));
+        };
+        let (replica, kind) = self.open(&header)?;
+        let (vote, meta, files, have): (Vote, SnapshotMeta, Vec<FileEntry>, Vec<u64>) = match kind {
+            MessageKind::SnapshotRest => decode(&header.payload)?,
+            MessageKind::Snapshot => {
+                let (vote, meta, files) = decode(&header.payload)?;
+                (vote, meta, files, Vec::new())
+            }
+            other => return Err(unexpected(other)),
+        };
+        let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
+        let mut receiving = replica.snapshots().receive(files, have).map_err(failed)?.sent_by(header.from);
+        while let Some(part) = parts.try_next().await? {
+            let Some(snapshot_part::Part::Chunk(chunk)) = part.part else {
+                return Err(Status::invalid_argument("a snapshot has one header"));
+            };
+            blocking::run(|| receiving.write(&chunk)).map_err(failed)?;
+        }
+        let files = blocking::aside(move || receiving.finish()).await.map_err(failed)?;
+        self.judge_snapshot(replica, &files).await?;
+        let snapshot = RaftSnapshot { meta, snapshot: files };
+        Ok(reply(replica, &replica.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?))
+    }
+
+    /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
+    async fn judge_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
+        let (judging, folder) = (Arc::clone(replica), files.clone());
+        let judged = blocking::aside(move || Ok(judging.snapshot_fits(folder.path()))).await;
+        let refused = judged.map_err(stopped)?.err();
+        refused.map_or(Ok(()), |error| {
+            log_error!(%error, "a snapshot was refused");
+            Err(Status::failed_precondition(error.to_string()))
+        })
+    }
+
+    /// The tonic service.
+    #[must_use]
+    pub fn into_service(self) -> PeerServiceServer<impl PeerService> {
+        PeerServiceServer::new(self)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES)
+    }
+
+    fn replica(&self) -> Result<&Arc<Replica>, Status> {
+        self.replica.get().ok_or_else(|| Status::failed_precondition("this node is not a member of any cluster"))
+    }
+
+    /// The replica and the kind of the message, if the message is for this node.
+    fn open(&self, envelope: &Envelope) -> Result<(&Arc<Replica>, MessageKind), Status> {
+        let replica = self.replica()?;
+        let kind = MessageKind::of(envelope)?;
+        replica.identity().check(envelope, kind)?;
+        // Not even a vote request: the removal is known here, so it was committed, and no majority needs the sender any
+        // more.
+        if replica.retired().contains(&envelope.from) {
+            return Err(NodeRemoval::new(replica.identity().lineage, envelope.from).to_status());
+        }
+        Ok((replica, kind))
+    }
+
+    /// The replica, if the message is for this node and of the expected kind.
+    fn open_as(&self, envelope: &Envelope, expected: MessageKind) -> Result<&Arc<Replica>, Status> {
+        let (replica, kind) = self.open(envelope)?;
+        if kind == expected { Ok(replica) } else { Err(unexpected(kind)) }
+    }
+}
+
+/// The span for work on behalf of another node, in the trace of the original request; none if that is not traced.
+fn continued(from: u64, traceparent: &str, name: &'static str) -> Span {
+    if traceparent.is_empty() {
+        return Span::none();
+    }
+    let span = tracing::trace_span!(
+        target: TRACE,
+        "serve",
+        otel.name = name,
+        otel.kind = "server",
+        quorate.from = from,
+    );
+    continue_trace(&span, traceparent);
+    span
+}
+
+fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
+    codec::decode(payload).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn reply<T: Serialize>(replica: &Replica, value: &T) -> Reply {
+    let announcement = Some(replica.peers().announced());
+    Reply { payload: codec::encode(value), announcement, ..Reply::default() }
+}
+
+/// Refuses a node whose program does not support the cluster's level, as far as this node has applied.
+fn judge_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String> {
+    let level = replica.settings().level;
+    if levels.include(level) {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster is at feature level {level}, but the node that wants to join runs a version that supports {levels}: \
+         start another version on it"
+    ))
+}
+
+/// Refuses a node with the address of a member. Most likely it is that member after losing its data, and would become
+/// an additional member beside one that never answers again; or it has the address of another node by mistake, and
+/// neither would be reachable.
+fn address_taken(node_id: u64, peer: &str) -> Status {
+    Status::already_exists(format!(
+        "node {node_id} is already a member at {peer}, the address of this node. If this node was node {node_id} before \
+         it lost its data, remove the old id, then join again: quorate cluster remove {node_id} --endpoint MEMBER. If \
+         node {node_id} is another machine, give this one its own address in peer.advertise"
+    ))
+}
+
+fn stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("this node's replica has stopped: {error}"))
+}
+
+fn unexpected(kind: MessageKind) -> Status {
+    Status::invalid_argument(format!("a message of kind {kind:?} does not belong here"))
+}
+
+#[tonic::async_trait]
+impl PeerService for PeerServer {
+    async fn raft(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let (replica, kind) = self.open(&envelope)?;
+        let raft = replica.raft();
+        match kind {
+            MessageKind::Append => {
+                let append: AppendEntriesRequest<TypeConfig> = decode(&envelope.payload)?;
+                let response = raft.append_entries(append).await.map_err(stopped)?;
+                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                    *replica.heard_leader().lock() = monotonic();
+                }
+                Ok(Response::new(reply(replica, &response)))
+            }
+            MessageKind::Vote => {
+                let vote: VoteRequest<TypeConfig> = decode(&envelope.payload)?;
+                Ok(Response::new(reply(replica, &raft.vote(vote).await.map_err(stopped)?)))
+            }
+            MessageKind::PreVote => {
+                let vote: VoteRequest<TypeConfig> = decode(&envelope.payload)?;
+                Ok(Response::new(reply(replica, &raft.pre_vote(vote).await.map_err(stopped)?)))
+            }
+            MessageKind::TransferLeader => {
+                let transfer: TransferLeaderRequest<TypeConfig> = decode(&envelope.payload)?;
+                Ok(Response::new(reply(replica, &raft.handle_transfer_leader(transfer).await.map_err(stopped)?)))
+            }
+            MessageKind::SnapshotHave => {
+                let files: Vec<FileEntry> = decode(&envelope.payload)?;
+                let snapshots = Arc::clone(replica.snapshots());
+                let have = blocking::aside(move || snapshots.have(&files)).await;
+                let failed = |error: std::io::Error| {
+                    Status::internal(format!("cannot tell which part of the snapshot is here: {error}"))
+                };
+                Ok(Response::new(reply(replica, &have.map_err(failed)?)))
+            }
+            MessageKind::DelegateSnapshot => {
+                let asked: Delegation = decode(&envelope.payload)?;
+                Ok(Response::new(reply(replica, &replica.send_for_leader(asked).await)))
+            }
+            MessageKind::Snapshot
+            | MessageKind::SnapshotRest
+            | MessageKind::Propose
+            | MessageKind::ProposeMany
+            | MessageKind::ReadIndex
+            | MessageKind::Admit
+            | MessageKind::Promote
+            | MessageKind::ChangeMembers
+            | MessageKind::Status
+            | MessageKind::Points => Err(unexpected(kind)),
+        }
+    }
+
+    async fn install_snapshot(&self, request: Request<Streaming<SnapshotPart>>) -> Result<Response<Reply>, Status> {
+        Ok(Response::new(self.take_snapshot(request.into_inner()).await?))
+    }
+
+    async fn propose(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::Propose)?;
+        let (op_id, body): (u128, Arc<CommandBody>) = decode(&envelope.payload)?;
+        let span = continued(envelope.from, &envelope.traceparent, "propose for another node");
+        Ok(Response::new(reply(replica, &replica.proposer().propose_here(op_id, body).instrument(span).await)))
+    }
+
+    async fn propose_many(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::ProposeMany)?;
+        let proposals: Vec<ForwardedProposal> = decode(&envelope.payload)?;
+        let attempts = proposals.into_iter().map(|ForwardedProposal { op_id, traceparent, body }| {
+            let span = continued(envelope.from, &traceparent, "propose for another node");
+            replica.proposer().propose_here(op_id, body).instrument(span)
+        });
+        Ok(Response::new(reply(replica, &join_all(attempts).await)))
+    }
+
+    async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let replica = self.open_as(request.get_ref(), MessageKind::ReadIndex)?;
+        let Envelope { from, traceparent, .. } = request.get_ref();
+        let span = continued(*from, traceparent, "confirm for another node");
+        Ok(Response::new(reply(replica, &replica.read_index_here().instrument(span).await)))
+    }
+
+    async fn admit(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::Admit)?;
+        let AdmitRequest { address } = decode(&envelope.payload)?;
+        let announced = Announcement::of_message(envelope.announcement.as_ref());
+        if let Err(error) = judge_level(replica, announced.levels) {
+            return Ok(Response::new(reply(replica, &Err::<AdmitReply, _>(error))));
+        }
+        let deadline = monotonic() + FORWARDED;
+        match replica.member_at(&address.peer, deadline).await {
+            Ok(None) => Ok(Response::new(reply(replica, &replica.admit(address, deadline).await))),
+            Ok(Some(node_id)) => Err(address_taken(node_id, &address.peer)),
+            Err(why) => Ok(Response::new(reply(replica, &Err::<AdmitReply, _>(why)))),
+        }
+    }
+
+    async fn promote(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::Promote)?;
+        let PromoteRequest { node_id, address, voter } = decode(&envelope.payload)?;
+        let levels = Announcement::of_message(envelope.announcement.as_ref()).levels;
+        let joining = JoinRequest { node_id, address, voter, levels };
+        let promoting = Arc::clone(replica);
+        // In a task of its own: a joining node that disconnects must not leave a half-made change to the members.
+        let promoted = tokio::spawn(async move { promoting.promote_here(joining).await });
+        match promoted.await.map_err(stopped)? {
+            // A permanent error, so that the node does not ask again.
+            Err(error @ MemberChangeError::LevelUnsupported { .. }) => {
+                Err(Status::failed_precondition(error.to_string()))
+            }
+            promoted => Ok(Response::new(reply(replica, &promoted.map_err(Rejection::from)))),
+        }
+    }
+
+    async fn change_members(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::ChangeMembers)?;
+        let change: MemberChange = decode(&envelope.payload)?;
+        let span = continued(envelope.from, &envelope.traceparent, "change members for another node");
+        Ok(Response::new(reply(replica, &replica.change_members_here(change).instrument(span).await)))
+    }
+
+    async fn status(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let replica = self.open_as(request.get_ref(), MessageKind::Status)?;
+        let announcement = Some(replica.peers().announced());
+        let report = self.report.get().ok_or_else(|| Status::unavailable("this node is just starting"))?;
+        let cannot_lead = replica.too_far().filter(|found| found.fatal).map(|found| found.to_string());
+        Ok(Response::new(Reply { payload: report(), announcement, cannot_lead: cannot_lead.unwrap_or_default() }))
+    }
+
+    async fn points(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
+        let envelope = request.into_inner();
+        let replica = self.open_as(&envelope, MessageKind::Points)?;
+        let asked: PointRequest = decode(&envelope.payload)?;
+        let payload = replica.points().answer(envelope.from, asked).await;
+        Ok(Response::new(Reply { payload, announcement: Some(replica.peers().announced()), ..Reply::default() }))
+    }
+
+    type ExchangeStream = BoxStream<'static, Result<StreamReply, Status>>;
+
+    async fn exchange(
+        &self,
+        request: Request<Streaming<StreamRequest>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        let mut requests = request.into_inner();
+        let first = tokio::time::timeout(FIRST_MESSAGE, requests.message()).await;
+        let first = first.map_err(|_| Status::deadline_exceeded(format!("no message within {FIRST_MESSAGE:?}")))??;
+        let nothing = || Status::invalid_argument("a stream begins with a message");
+        let first = first.ok_or_else(nothing)?;
+        let envelope = first.message.as_ref().ok_or_else(nothing)?;
+        // Unimplemented would mean that this version has no streams.
+        self.open(envelope).map_err(|status| match status.code() {
+            Code::Unimplemented => Status::invalid_argument(status.message()),
+            _ => status,
+        })?;
+        let server = self.clone();
+        let answer = move |envelope| {
+            let server = server.clone();
+            async move { server.answer(envelope).await }.boxed()
+        };
+        Ok(Response::new(replies(first, requests, self.stop.clone(), answer)?.boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use openraft::ChangeMembers;
+
+    use super::*;
+    use crate::testing::lone_member;
+    use crate::{FeatureLevel, NodeAddress};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_call_takes_its_own_messages_for_this_node_and_no_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, replica) = lone_member(dir.path()).await;
+        let me = replica.identity();
+        let own =
+            |kind| replica.peers().envelope(me.node_id, kind, codec::encode(&MemberChange::Demote { node_id: 9 }));
+        let code = |answer: Result<Response<Reply>, Status>| answer.map_or_else(|status| status.code(), |_| Code::Ok);
+        assert_eq!(code(server.change_members(Request::new(own(MessageKind::ChangeMembers))).await), Code::Ok);
+        for kind in [MessageKind::Status, MessageKind::Append] {
+            assert_eq!(code(server.change_members(Request::new(own(kind))).await), Code::InvalidArgument, "{kind:?}");
+        }
+        assert_eq!(code(server.raft(Request::new(own(MessageKind::Propose))).await), Code::InvalidArgument);
+        for foreign in
+            [Envelope { lineage: 8, ..own(MessageKind::Append) }, Envelope { to: 2, ..own(MessageKind::Append) }]
+        {
+            assert_eq!(code(server.raft(Request::new(foreign)).await), Code::FailedPrecondition);
+        }
+        assert_eq!(
+            code(PeerServer::default().raft(Request::new(own(MessageKind::Append))).await),
+            Code::FailedPrecondition
+        );
+        replica.shutdown().await;
+    }
+
+    /// A node that does not support the cluster's level is not admitted, and a removed node is refused.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn who_cannot_be_a_member_and_who_is_none_any_more_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, replica) = lone_member(dir.path()).await;
+        let me = replica.identity();
+        let leads = replica.raft().wait(Some(Duration::from_secs(10)));
+        let led = leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader of one");
+        led.await.unwrap();
+
+        let later = SupportedLevels { lowest: FeatureLevel::new(8), highest: FeatureLevel::new(9) };
+        let announcement = Some(Announcement { levels: later, ..Announcement::none() }.to_message());
+        let address = NodeAddress { client: "a:1".to_owned(), peer: "a:2".to_owned() };
+        let admit = codec::encode(&AdmitRequest { address: address.clone() });
+        let admit =
+            Envelope { announcement: announcement.clone(), ..replica.peers().envelope(0, MessageKind::Admit, admit) };
+        let reply = server.admit(Request::new(admit)).await.unwrap().into_inner();
+        let admitted: Result<AdmitReply, String> = decode(&reply.payload).unwrap();
+        assert!(admitted.unwrap_err().contains("feature level"));
+        let promote = codec::encode(&PromoteRequest { node_id: 2, address: address.clone(), voter: false });
+        let promote = Envelope { announcement, ..replica.peers().envelope(0, MessageKind::Promote, promote) };
+        let refused = server.promote(Request::new(promote)).await.unwrap_err();
+        assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+
+        // No node is admitted at the address of a member, until that member was removed.
+        let admit = codec::encode(&AdmitRequest { address: address.clone() });
+        let announcement = Some(Announcement { levels: SupportedLevels::OURS, ..Announcement::none() }.to_message());
+        let admit = Envelope { announcement, ..replica.peers().envelope(0, MessageKind::Admit, admit) };
+        let change = ChangeMembers::AddNodes(BTreeMap::from([(2, address)]));
+        replica.raft().change_membership(change, true).await.unwrap();
+        // openraft may answer the requester before it updates its metrics.
+        let known = replica.raft().wait(Some(Duration::from_secs(10)));
+        let known =
+            known.metrics(|metrics| metrics.membership_config.membership().get_node(&2).is_some(), "a second member");
+        known.await.unwrap();
+        let taken = server.admit(Request::new(admit.clone())).await.unwrap_err();
+        assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
+        assert!(taken.message().contains("quorate cluster remove 2 "), "{taken}");
+        let change = ChangeMembers::RemoveNodes(BTreeSet::from([2]));
+        replica.raft().change_membership(change, true).await.unwrap();
+        let reply = server.admit(Request::new(admit)).await.unwrap().into_inner();
+        let admitted: Result<AdmitReply, String> = decode(&reply.payload).unwrap();
+        admitted.unwrap();
+
+        let index = replica.metrics().last_log_index.unwrap();
+        replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
+        let status = replica.peers().envelope(me.node_id, MessageKind::Status, Vec::new());
+        let gone = server.status(Request::new(Envelope { from: 2, ..status })).await.unwrap_err();
+        assert_eq!(NodeRemoval::of_status(&gone), Some(NodeRemoval::new(me.lineage, 2)), "{gone}");
+        replica.shutdown().await;
+    }
+}

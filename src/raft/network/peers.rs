@@ -1,0 +1,478 @@
+//! Calls to the other nodes, with their time limits and the logging of failures.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::{part_of_trace, traceparent};
+use quorate_runtime::{log_error, log_info, log_warn};
+use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::{Instrument as _, Span};
+
+use super::envelope::{Announcement, MessageKind, PeerIdentity};
+use super::transport::{CallError, Rpc, Transport};
+use crate::cluster_clock::PeerClocks;
+use crate::codec::RECORD_BYTES;
+
+/// Largest message between nodes: a record and its envelope.
+pub(super) const PEER_MESSAGE_BYTES: usize = RECORD_BYTES + (1 << 20);
+
+/// Minimum interval between two log lines about an address that keeps failing, when the reason changes: a machine that
+/// was down may come back with an expired certificate.
+const SAY_AGAIN: Duration = Duration::from_secs(10);
+
+/// The last logged failure of an address.
+struct Failing {
+    /// Whether the other side refused the call.
+    refused: bool,
+    reason: String,
+    said: Instant,
+}
+
+/// The span for a message to `to` on behalf of a request; none if that is not traced.
+pub(crate) fn forwarding(kind: MessageKind, to: u64) -> Span {
+    part_of_trace!("forward", otel.kind = "client", quorate.message = ?kind, quorate.to = to)
+}
+
+/// The connections of this node to all others.
+pub(crate) struct Peers {
+    me: PeerIdentity,
+    /// The announcement of this node.
+    announcement: Announcement,
+    clocks: PeerClocks,
+    transport: Arc<dyn Transport>,
+    /// The last announcements of the others, each with the sending time of the message that it answered.
+    heard: Mutex<BTreeMap<u64, (Instant, Announcement)>>,
+    /// Counts changed announcements.
+    news: watch::Sender<u64>,
+    /// The addresses at which the last call failed, and what was logged about them.
+    failing: Mutex<BTreeMap<String, Failing>>,
+    /// The current addresses of the members. openraft keeps the first address that it was given.
+    addresses: Mutex<BTreeMap<u64, String>>,
+    /// The round-trip times of the members, their clocks, and whether they could lead.
+    measured: Mutex<BTreeMap<u64, PeerMeasurements>>,
+    /// Whether another node has reported that this one was removed. That never changes back.
+    removed: watch::Sender<bool>,
+}
+
+impl Peers {
+    pub(crate) fn new(me: PeerIdentity, announcement: Announcement, transport: Arc<dyn Transport>) -> Self {
+        Self {
+            me,
+            announcement,
+            clocks: PeerClocks::default(),
+            transport,
+            heard: Mutex::default(),
+            news: watch::Sender::new(0),
+            failing: Mutex::default(),
+            addresses: Mutex::default(),
+            measured: Mutex::default(),
+            removed: watch::Sender::new(false),
+        }
+    }
+
+    /// The announcement of this node.
+    pub(crate) fn announcement(&self) -> &Announcement {
+        &self.announcement
+    }
+
+    /// The announcement as it is sent, with the time.
+    pub(super) fn announced(&self) -> Announced {
+        Announced { clock_ms: self.clocks.said(), ..self.announcement.to_message() }
+    }
+
+    /// The wall clocks of the members.
+    pub(crate) fn clocks(&self) -> &PeerClocks {
+        &self.clocks
+    }
+
+    /// The last announcements of the members, each with the sending time of the message that it answered.
+    pub(crate) fn heard(&self) -> BTreeMap<u64, (Instant, Announcement)> {
+        self.heard.lock().clone()
+    }
+
+    /// Changes whenever the announcement of a member changes.
+    pub(crate) fn news(&self) -> watch::Receiver<u64> {
+        self.news.subscribe()
+    }
+
+    /// The identity of this node.
+    pub(crate) fn me(&self) -> PeerIdentity {
+        self.me
+    }
+
+    /// The address of `node_id`, if it is a member.
+    pub(super) fn address(&self, node_id: u64) -> Option<String> {
+        self.addresses.lock().get(&node_id).cloned()
+    }
+
+    /// Sets the addresses of the members.
+    pub(crate) fn learn(&self, addresses: BTreeMap<u64, String>) {
+        self.heard.lock().retain(|id, _| addresses.contains_key(id));
+        self.measured.lock().retain(|id, _| addresses.contains_key(id));
+        *self.addresses.lock() = addresses;
+    }
+
+    /// All other members, with their addresses.
+    pub(crate) fn others(&self) -> BTreeMap<u64, String> {
+        let mut others = self.addresses.lock().clone();
+        others.remove(&self.me.node_id);
+        others
+    }
+
+    /// The recent round-trip times of the other members.
+    pub(crate) fn round_trips(&self) -> RoundTrips {
+        let measured = self.measured.lock();
+        measured.iter().filter_map(|(id, measured)| Some((*id, measured.round_trip()?))).collect()
+    }
+
+    /// The recent round-trip time of this member.
+    pub(super) fn round_trip(&self, node_id: u64) -> Option<Duration> {
+        self.measured.lock().get(&node_id)?.round_trip()
+    }
+
+    /// The members that report that they could not lead, and why.
+    pub(crate) fn cannot_lead(&self) -> BTreeMap<u64, String> {
+        let measured = self.measured.lock();
+        measured.iter().filter_map(|(id, measured)| Some((*id, measured.cannot_lead.clone()?))).collect()
+    }
+
+    /// How far the wall clocks of the other members are ahead of this node's, in milliseconds, as far as they are known.
+    pub(crate) fn clocks_ahead(&self) -> Vec<i64> {
+        self.measured.lock().values().filter_map(|measured| measured.clock_ahead).collect()
+    }
+
+    /// Some other member, a different one for each `turn`.
+    pub(crate) fn any(&self, turn: usize) -> Option<(u64, String)> {
+        let addresses = self.addresses.lock();
+        let others = addresses.iter().filter(|(id, _)| **id != self.me.node_id);
+        let count = others.clone().count().max(1);
+        others.skip(turn % count).map(|(id, address)| (*id, address.clone())).next()
+    }
+
+    /// Follows whether this node was removed from the cluster.
+    pub(crate) fn removed(&self) -> watch::Receiver<bool> {
+        self.removed.subscribe()
+    }
+
+    /// An envelope from this node.
+    pub(super) fn envelope(&self, to: u64, kind: MessageKind, payload: Vec<u8>) -> Envelope {
+        let PeerIdentity { lineage, node_id } = self.me;
+        let announcement = Some(self.announced());
+        Envelope {
+            lineage,
+            group: 1,
+            from: node_id,
+            to,
+            kind: kind as u32,
+            payload,
+            announcement,
+            traceparent: String::new(),
+        }
+    }
+
+    /// Sends one message and waits for its reply.
+    pub(crate) async fn call(
+        &self,
+        rpc: Rpc,
+        address: &str,
+        to: u64,
+        kind: MessageKind,
+        payload: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, CallError> {
+        let span = if kind.is_for_a_request() { forwarding(kind, to) } else { Span::none() };
+        let envelope = Envelope { traceparent: traceparent(&span), ..self.envelope(to, kind, payload) };
+        let asked = monotonic();
+        let late = async {
+            tokio::time::sleep(timeout).await;
+            format!("no reply within {timeout:?}")
+        };
+        let call = self.until(rpc, address, late, self.transport.call(rpc, address, envelope));
+        let reply = call.instrument(span).await?;
+        self.hear(to, asked, Announcement::of_message(reply.announcement.as_ref()));
+        self.clocks.hear(to, asked, reply.announcement.map_or(0, |said| said.clock_ms));
+        Ok(reply.payload)
+    }
+
+    /// Asks the member at `address` for its status. The caller handles failures; they are not logged.
+    pub(crate) async fn ask_status(&self, address: &str, to: u64, timeout: Duration) -> Result<Vec<u8>, CallError> {
+        self.status(address, to, timeout).await.map(|reply| reply.payload)
+    }
+
+    /// Returns once the connection to the member at `address` has ended.
+    pub(crate) async fn interrupted(&self, address: &str) {
+        self.transport.interrupted(address).await;
+    }
+
+    async fn status(&self, address: &str, to: u64, timeout: Duration) -> Result<Reply, CallError> {
+        let envelope = self.envelope(to, MessageKind::Status, Vec::new());
+        let asked = tokio::time::timeout(timeout, self.transport.call(Rpc::Status, address, envelope)).await;
+        let late = || CallError::Lost { address: address.into(), reason: format!("no reply within {timeout:?}") };
+        asked.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// Measures the round-trip time of a member, compares its clock, and learns whether it could lead.
+    pub(crate) async fn measure(&self, address: &str, to: u64, timeout: Duration) {
+        let asked = monotonic();
+        let reply = self.status(address, to, timeout).await;
+        let (took, own) = (monotonic().duration_since(asked), self.clocks.said());
+        if self.address(to).is_none() {
+            return; // It is no member any more.
+        }
+        let mut measured = self.measured.lock();
+        let measured = measured.entry(to).or_default();
+        match reply {
+            Ok(reply) => {
+                let said = reply.announcement.map_or(0, |said| said.clock_ms);
+                measured.clock_ahead = clock_ahead(said, own, took);
+                measured.answered(took, reply.cannot_lead);
+            }
+            Err(_) => measured.failed(),
+        }
+    }
+
+    /// Stores the announcement of `node_id`, in answer to a message sent at `asked`. Only for members, which bounds the
+    /// number.
+    pub(super) fn hear(&self, node_id: u64, asked: Instant, said: Announcement) {
+        if self.address(node_id).is_none() {
+            return;
+        }
+        let mut heard = self.heard.lock();
+        let known = heard.get(&node_id);
+        if known.is_some_and(|(at, _)| *at > asked) {
+            return; // An answer that another one has overtaken.
+        }
+        let is_new = known.is_none_or(|(_, known)| *known != said);
+        heard.insert(node_id, (asked, said));
+        drop(heard);
+        if is_new {
+            self.news.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Sends a snapshot and waits until it is installed, or until `stalled` returns the reason why it will not be.
+    pub(super) async fn send_snapshot(
+        &self,
+        address: &str,
+        parts: ReceiverStream<SnapshotPart>,
+        stalled: impl Future<Output = String>,
+    ) -> Result<Vec<u8>, CallError> {
+        let sending = self.transport.send_snapshot(address, parts);
+        let reply = self.until(Rpc::Snapshot, address, stalled, sending).await?;
+        Ok(reply.payload)
+    }
+
+    /// The outcome of `call`, unless `late` ends the wait before.
+    async fn until(
+        &self,
+        rpc: Rpc,
+        address: &str,
+        late: impl Future<Output = String>,
+        call: impl Future<Output = Result<Reply, CallError>>,
+    ) -> Result<Reply, CallError> {
+        let outcome = tokio::select! {
+            biased;
+            outcome = call => outcome,
+            reason = late => Err(CallError::Lost { address: address.into(), reason }),
+        };
+        let error = match outcome {
+            Ok(reply) => {
+                self.note(address, None);
+                return Ok(reply);
+            }
+            Err(error) => self.about_me(error),
+        };
+        // An older version accepts proposals only one by one, and snapshots only as a whole, and is still a good
+        // member.
+        let may_be_old = matches!(rpc, Rpc::ProposeMany | Rpc::Snapshot);
+        if !may_be_old || !matches!(error, CallError::NotUnderstood { .. }) {
+            self.note(address, Some(&error));
+        }
+        if matches!(error, CallError::Removed { .. }) {
+            self.removed.send_if_modified(|removed| {
+                if !*removed {
+                    log_error!(
+                        node_id = self.me.node_id,
+                        "this node was removed from the cluster and has stopped serving"
+                    );
+                }
+                !std::mem::replace(removed, true)
+            });
+        }
+        Err(error)
+    }
+
+    /// Returns the error; a report that another node was removed counts as no answer.
+    fn about_me(&self, error: CallError) -> CallError {
+        match error {
+            CallError::Removed { address, removal } if !removal.is_of(self.me) => {
+                let reason = "it reports the removal of another node".to_owned();
+                CallError::Lost { address, reason }
+            }
+            error => error,
+        }
+    }
+
+    /// Logs when an address begins to fail, to refuse, to fail for another reason, and to answer again, but not each
+    /// call in between.
+    fn note(&self, address: &str, error: Option<&CallError>) {
+        let mut failing = self.failing.lock();
+        let Some(error) = error else {
+            if failing.remove(address).is_some() {
+                log_info!(address, "a node answers again");
+            }
+            return;
+        };
+        let refused = error.is_refusal();
+        let (now, reason) = (monotonic(), error.to_string());
+        let is_known = failing.get(address).is_some_and(|known| {
+            known.refused == refused && (known.reason == reason || now.duration_since(known.said) < SAY_AGAIN)
+        });
+        if !is_known {
+            log_warn!(address, error = %reason, "a node does not answer as a member of this cluster");
+            failing.insert(address.to_owned(), Failing { refused, reason, said: now });
+        }
+    }
+}
+
+// The round-trip time of another member, its wall clock, and whether that member could lead.
+
+/// The number of recent answers of which the quickest counts: any extra time of the others is not due to distance.
+const ANSWERS: usize = 6;
+/// With fewer answers the time is unknown: the first ones may have waited for a connection, or for a node that had just
+/// started.
+const FEWEST: usize = 3;
+/// After this many consecutive failures the time is unknown.
+const FAILURES: u32 = 3;
+
+/// Round-trip times to other members, by id; unknown ones are absent.
+pub(crate) type RoundTrips = BTreeMap<u64, Duration>;
+
+/// The measurements of one member.
+#[derive(Debug, Default)]
+pub(super) struct PeerMeasurements {
+    took: VecDeque<Duration>,
+    failures: u32,
+    /// Why it could not lead, as it reports itself.
+    pub(super) cannot_lead: Option<String>,
+    /// How far its wall clock is ahead of this node's, in milliseconds; `None` if it does not report the time.
+    pub(super) clock_ahead: Option<i64>,
+}
+
+/// How far a clock that said `said` is at least ahead of one that says `own` now, in milliseconds. The answer took
+/// `took`, and may have been given at any time since the question. 0 stands for a time that is not known.
+pub(super) fn clock_ahead(said: u64, own: u64, took: Duration) -> Option<i64> {
+    if said == 0 || own == 0 {
+        return None;
+    }
+    let ahead = i64::try_from(said).ok()?.checked_sub(i64::try_from(own).ok()?)?;
+    let took = i64::try_from(took.as_millis()).unwrap_or(i64::MAX);
+    Some(if ahead < 0 { ahead.saturating_add(took).min(0) } else { ahead })
+}
+
+impl PeerMeasurements {
+    /// Records an answer after `took`; `cannot_lead` is empty if the member could lead.
+    pub(super) fn answered(&mut self, took: Duration, cannot_lead: String) {
+        self.failures = 0;
+        self.took.push_back(took);
+        if self.took.len() > ANSWERS {
+            self.took.pop_front();
+        }
+        self.cannot_lead = Some(cannot_lead).filter(|why| !why.is_empty());
+    }
+
+    /// Records a missing answer.
+    pub(super) fn failed(&mut self) {
+        self.failures += 1;
+        if self.failures >= FAILURES {
+            *self = Self { failures: FAILURES, ..Self::default() };
+        }
+    }
+
+    /// The round-trip time.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.took.iter().min().copied().filter(|_| self.took.len() >= FEWEST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::super::envelope::NodeRemoval;
+    use super::*;
+    use crate::SupportedLevels;
+    use crate::testing::Answers;
+
+    /// Answers every call with this removal.
+    fn remover(removal: NodeRemoval) -> Arc<dyn Transport> {
+        Arc::new(Answers(move |_, address, _| std::future::ready(Err(CallError::Removed { address, removal })).boxed()))
+    }
+
+    #[tokio::test]
+    async fn only_the_removal_of_this_node_of_this_cluster_counts() {
+        let me = PeerIdentity { lineage: 7, node_id: 2 };
+        for (lineage, node_id, expected) in [(7, 2, true), (7, 3, false), (8, 2, false), (0, 0, false)] {
+            let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(lineage, node_id)));
+            let called = peers.call(Rpc::Raft, "a:1", 1, MessageKind::Vote, Vec::new(), Duration::from_secs(1)).await;
+            let error = called.expect_err("it refuses everything");
+            assert_eq!(*peers.removed().borrow(), expected, "{lineage}/{node_id}: {error}");
+            assert_eq!(matches!(error, CallError::Lost { .. }), !expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn what_a_member_says_last_counts_and_nobody_else_is_heard() {
+        let me = PeerIdentity { lineage: 7, node_id: 1 };
+        let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(0, 0)));
+        peers.learn(BTreeMap::from([(2, "a:1".to_owned())]));
+        let newer = Announcement { levels: SupportedLevels::OURS, ..Announcement::none() };
+        let later = monotonic();
+        let earlier = later.checked_sub(Duration::from_secs(1)).expect("the machine has run for so long");
+        peers.hear(2, later, newer.clone());
+        peers.hear(2, earlier, Announcement::none());
+        peers.hear(3, later, newer.clone());
+        assert_eq!(
+            peers.heard(),
+            BTreeMap::from([(2, (later, newer))]),
+            "one answer was overtaken, and 3 is no member"
+        );
+        peers.learn(BTreeMap::new());
+        assert!(peers.heard().is_empty());
+    }
+
+    #[test]
+    fn the_quickest_of_the_last_answers_counts_while_there_are_any() {
+        let ms = Duration::from_millis;
+        let mut measured = PeerMeasurements::default();
+        assert_eq!(measured.round_trip(), None);
+        measured.answered(ms(9), String::new());
+        measured.answered(ms(5), String::new());
+        assert_eq!(measured.round_trip(), None);
+        measured.answered(ms(7), "too far".into());
+        assert_eq!((measured.round_trip(), measured.cannot_lead.as_deref()), (Some(ms(5)), Some("too far")));
+        for _ in 0..ANSWERS {
+            measured.answered(ms(90), String::new());
+        }
+        assert_eq!((measured.round_trip(), measured.cannot_lead.as_deref()), (Some(ms(90)), None), "it moved away");
+        for _ in 1..FAILURES {
+            measured.failed();
+            assert_eq!(measured.round_trip(), Some(ms(90)));
+        }
+        measured.failed();
+        assert_eq!(measured.round_trip(), None);
+    }
+
+    #[test]
+    fn an_answer_that_took_long_does_not_make_a_clock_wrong() {
+        let ahead = |said, own| clock_ahead(said, own, Duration::from_millis(30));
+        assert_eq!((ahead(5_100, 5_000), ahead(5_000, 5_000)), (Some(100), Some(0)));
+        assert_eq!((ahead(4_900, 5_000), ahead(4_980, 5_000)), (Some(-70), Some(0)));
+        assert_eq!((ahead(0, 5_000), ahead(5_000, 0), ahead(u64::MAX, 5_000)), (None, None, None));
+    }
+}

@@ -1,0 +1,288 @@
+//! Snapshots that are sent by a nearby member instead of the leader.
+//!
+//! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
+//! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
+//! leader's name, and the receiver verifies it like any other. No guarantee of Raft depends on the sender: what a
+//! member has applied was committed. If no nearby member can send one, the leader does. An interrupted transfer is
+//! resumed by the same member: each member has files of its own, so the received part of one snapshot is useless for
+//! another.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::storage::Snapshot as RaftSnapshot;
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_info;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::envelope::MessageKind;
+use super::peers::Peers;
+use super::transport::Rpc;
+use crate::network::send_snapshot;
+use crate::openraft_types::{Snapshot, SnapshotMeta, Vote};
+use crate::replica::Replica;
+use crate::{blocking, codec};
+
+/// A member that has not answered within this time is not asked.
+const LATELY: Duration = Duration::from_secs(5);
+/// Time limit for a member to report its progress, which it does every two seconds.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A leader's request to a member near the receiver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Delegation {
+    /// The node that needs a snapshot.
+    pub(crate) to: u64,
+    /// The vote of the leader in whose name it is sent.
+    pub(crate) vote: Vote,
+    /// The entry that the snapshot must include.
+    pub(crate) covering: u64,
+}
+
+/// The receiver's answer, or why there is none; `None` while the snapshot is being sent.
+pub(crate) type DelegationResult = Option<Result<Vec<u8>, DelegationError>>;
+
+/// Why a member could not deliver a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DelegationError {
+    /// The member cannot send one, or not to this node.
+    Unable(String),
+    /// The transfer began. The receiver keeps the received part, and the same member may resume.
+    Interrupted(String),
+}
+
+/// Asks a member near the receiver to send it a snapshot. Returns the receiver's answer; `None` if no nearby member can
+/// do it, and an error if one began.
+pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<Option<Vec<u8>>, String> {
+    for node_id in near(peers, delegation.to) {
+        let Some(address) = peers.address(node_id) else { continue };
+        log_info!(target_node = delegation.to, delegate = node_id, "a nearby member will send a snapshot");
+        match ask(peers, (node_id, &address), delegation).await {
+            Ok(reply) => return Ok(Some(reply)),
+            Err(DelegationError::Interrupted(why)) => return Err(format!("node {node_id} was interrupted: {why}")),
+            Err(DelegationError::Unable(why)) => {
+                log_info!(target_node = delegation.to, delegate = node_id, %why, "it does not");
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// The members in the region of `to`, if this node is in another region.
+fn near(peers: &Peers, to: u64) -> Vec<u64> {
+    let (heard, now) = (peers.heard(), monotonic());
+    let region = heard.get(&to).and_then(|(_, said)| said.locality.region.clone());
+    if region.is_none() || region == peers.announcement().locality.region {
+        return Vec::new();
+    }
+    let near = heard.into_iter().filter(|(node_id, (asked, said))| {
+        *node_id != to && said.locality.region == region && now.saturating_duration_since(*asked) < LATELY
+    });
+    near.map(|(node_id, _)| node_id).collect()
+}
+
+async fn ask(
+    peers: &Peers,
+    (node_id, address): (u64, &str),
+    delegation: &Delegation,
+) -> Result<Vec<u8>, DelegationError> {
+    let payload = codec::encode(delegation);
+    let mut is_under_way = false;
+    loop {
+        let asked = peers.call(
+            Rpc::Snapshot,
+            address,
+            node_id,
+            MessageKind::DelegateSnapshot,
+            payload.clone(),
+            PROGRESS_TIMEOUT,
+        );
+        let reply = asked.await.map_err(|error| match is_under_way {
+            true => DelegationError::Interrupted(error.to_string()),
+            false => DelegationError::Unable(error.to_string()),
+        })?;
+        let delegated: DelegationResult =
+            codec::decode(&reply).map_err(|error| DelegationError::Unable(error.to_string()))?;
+        if let Some(outcome) = delegated {
+            return outcome;
+        }
+        is_under_way = true;
+    }
+}
+
+// Sends a snapshot to a nearby node on behalf of the leader: see `network::delegation` for the reason.
+
+/// The interval at which the leader gets a progress report.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time limit for this node to apply the entry that a snapshot must include.
+const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+
+impl Replica {
+    /// Sends a snapshot as the leader asks, unless that is already in progress. Returns the result so far.
+    pub(super) async fn send_for_leader(self: &Arc<Self>, asked: Delegation) -> DelegationResult {
+        let to = asked.to;
+        let errand = self.errand(asked);
+        let mut outcome = errand.clone();
+        let told = tokio::time::timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
+        let told = match told {
+            Err(_) => return None,
+            Ok(Ok(told)) => told.clone(),
+            Ok(Err(_)) => Some(Err(DelegationError::Interrupted("this node is stopping".to_owned()))),
+        };
+        self.delegations().end(to, &errand);
+        told
+    }
+
+    fn errand(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
+        let (outcome, new) = self.delegations().begin(&asked);
+        if let Some(tell) = new {
+            let replica = Arc::clone(self);
+            self.run_beside(async move {
+                tell.send_replace(Some(replica.send_covering(&asked).await));
+            });
+        }
+        outcome
+    }
+
+    async fn send_covering(&self, wanted: &Delegation) -> Result<Vec<u8>, DelegationError> {
+        let unable = DelegationError::Unable;
+        let address = self.peers().others().remove(&wanted.to);
+        let address = address.ok_or_else(|| unable("this node does not know this member".to_owned()))?;
+        let mut applied = self.applied();
+        let reached = applied.wait_for(|mark| mark.revision.index() >= wanted.covering);
+        if !matches!(tokio::time::timeout(APPLIED_WITHIN, reached).await, Ok(Ok(_))) {
+            return Err(unable(format!("this node has not applied entry {}", wanted.covering)));
+        }
+        let snapshot = self.snapshot_covering(wanted.covering).await.map_err(|error| unable(error.to_string()))?;
+        let sent = send_snapshot(self.peers(), (wanted.to, &address), wanted.vote, &snapshot).await;
+        sent.map_err(|error| match error.is_refusal() {
+            true => unable(error.to_string()),
+            false => DelegationError::Interrupted(error.to_string()),
+        })
+    }
+
+    /// Returns a snapshot of the state at an applied entry, or at a later one.
+    async fn snapshot_covering(&self, index: u64) -> io::Result<Snapshot> {
+        let reaches = |snapshot: &Snapshot| snapshot.meta.last_log_id.is_some_and(|last| last.index >= index);
+        if let Some(current) = self.snapshots().current().filter(reaches) {
+            return Ok(current);
+        }
+        let (store, snapshots) = (Arc::clone(self.checkpoints()), Arc::clone(self.snapshots()));
+        let made = blocking::aside(move || snapshots.build_aside(&*store)).await?;
+        let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
+        Ok(RaftSnapshot { meta, snapshot: made.files })
+    }
+}
+
+// The snapshots that this node is sending for the leader, which asks for each again and again until it has arrived.
+
+/// The snapshots that this node sends for the leader, by receiver.
+#[derive(Default)]
+pub(crate) struct ActiveDelegations(Mutex<BTreeMap<u64, ActiveDelegation>>);
+
+struct ActiveDelegation {
+    asked: Delegation,
+    outcome: watch::Receiver<DelegationResult>,
+}
+
+impl ActiveDelegations {
+    /// The outcome of what is `asked`. If that is a new errand, the caller must run it, and gets the sender for its
+    /// outcome.
+    pub(super) fn begin(
+        &self,
+        asked: &Delegation,
+    ) -> (watch::Receiver<DelegationResult>, Option<watch::Sender<DelegationResult>>) {
+        let mut delegations = self.0.lock();
+        if let Some(known) = delegations.get(&asked.to).filter(|known| known.asked == *asked) {
+            return (known.outcome.clone(), None);
+        }
+        let (tell, outcome) = watch::channel(None);
+        delegations.insert(asked.to, ActiveDelegation { asked: asked.clone(), outcome: outcome.clone() });
+        (outcome, Some(tell))
+    }
+
+    /// Removes the errand with this outcome, if it is still the current one for the receiver.
+    pub(super) fn end(&self, to: u64, outcome: &watch::Receiver<DelegationResult>) {
+        let mut delegations = self.0.lock();
+        if delegations.get(&to).is_some_and(|known| known.outcome.same_channel(outcome)) {
+            delegations.remove(&to);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use futures::FutureExt as _;
+    use parking_lot::Mutex;
+    use quorate_core::model::{Locality, PlaceName};
+    use quorate_wire::quorate::peer::Reply;
+
+    use super::super::envelope::{Announcement, PeerIdentity};
+    use super::super::transport::CallError;
+    use super::*;
+    use crate::SupportedLevels;
+    use crate::openraft_types::Vote;
+    use crate::testing::Answers;
+
+    fn said(region: &str) -> Announcement {
+        let locality = Locality { region: PlaceName::new(region).ok(), zone: None };
+        Announcement { levels: SupportedLevels::OURS, locality }
+    }
+
+    /// Members 1 and 2 are in the north, 3 to 5 in the south, and 6 reports no region. 3 cannot send a snapshot, and 4
+    /// takes a while, and is interrupted at first.
+    #[tokio::test]
+    async fn a_member_of_the_receivers_region_is_asked_until_it_is_done() {
+        let asked = Arc::new(Mutex::new(Vec::new()));
+        let noted = Arc::clone(&asked);
+        let transport = Answers(move |_, address: String, envelope: quorate_wire::quorate::peer::Envelope| {
+            // Each says with its reply where it is.
+            let announcement = Some(said("south").to_message());
+            let told = match envelope.to {
+                3 => Some(Err(DelegationError::Unable("it has not applied as much".to_owned()))),
+                _ => match noted.lock().iter().filter(|asked| **asked == 4).count() {
+                    1 => Some(Err(DelegationError::Interrupted("the receiver was started anew".to_owned()))),
+                    4 => Some(Ok(b"installed".to_vec())),
+                    _ => None,
+                },
+            };
+            noted.lock().push(envelope.to);
+            let reply = Reply { payload: codec::encode::<DelegationResult>(&told), announcement, ..Reply::default() };
+            let unknown = CallError::NotSent { address, reason: String::new() };
+            std::future::ready(if envelope.to == 6 { Err(unknown) } else { Ok(reply) }).boxed()
+        });
+        let peers = Peers::new(PeerIdentity { lineage: 7, node_id: 1 }, said("north"), Arc::new(transport));
+        peers.learn((1..=6).map(|node_id| (node_id, format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
+        for node_id in 2..=6 {
+            let region = ["north", "south", "south", "south", ""][node_id as usize - 2];
+            peers.hear(node_id, monotonic(), said(region));
+        }
+        let delegation = |to| Delegation { to, vote: Vote::new_committed(1, 1), covering: 9 };
+        delegate(&peers, &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
+        assert_eq!(delegate(&peers, &delegation(5)).await, Ok(Some(b"installed".to_vec())));
+        assert_eq!(*asked.lock(), [3, 4, 4, 3, 4, 4, 4]);
+        asked.lock().clear();
+        for to in [2, 6] {
+            assert_eq!(delegate(&peers, &delegation(to)).await, Ok(None), "it is in the leader's region, or in none");
+        }
+        assert!(asked.lock().is_empty());
+    }
+
+    #[test]
+    fn an_errand_that_ends_leaves_the_record_of_a_newer_one() {
+        let delegations = ActiveDelegations::default();
+        let begin = |covering| delegations.begin(&Delegation { to: 3, vote: Vote::new(1, 1), covering }).0;
+        let (older, newer) = (begin(7), begin(9));
+        delegations.end(3, &older);
+        assert_eq!(delegations.0.lock().get(&3).map(|errand| errand.asked.covering), Some(9));
+        delegations.end(3, &newer);
+        assert!(delegations.0.lock().is_empty());
+    }
+}

@@ -1,0 +1,153 @@
+//! Sends a snapshot: the other node reports which part it already has, and gets the rest.
+//!
+//! It may take any time while bytes are being sent. What was sent before an interruption, or with an earlier snapshot,
+//! is not sent again.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::time::Duration;
+
+use quorate_runtime::{log_info, log_warn};
+use quorate_wire::quorate::peer::{SnapshotPart, snapshot_part};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::envelope::MessageKind;
+use super::peers::Peers;
+use super::transport::{CallError, Rpc};
+use crate::openraft_types::{Snapshot, Vote};
+use crate::snapshot::SnapshotFiles;
+use crate::{blocking, codec};
+
+/// Bytes of a snapshot in one message.
+const CHUNK_BYTES: u64 = 256 << 10;
+/// The transfer ends after this long without a sent message. The slowest link that can carry a snapshot at all sends
+/// one in this time.
+const STALLED: Duration = Duration::from_secs(60);
+/// Time limit for the other node to install a complete snapshot: it reads all of it, and opens it.
+const INSTALLING: Duration = Duration::from_secs(600);
+/// The additional time depends on the size, at this many bytes a second.
+const READ_BYTES: u64 = 16 << 20;
+
+/// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
+pub(crate) async fn send_snapshot(
+    peers: &Peers,
+    (to, address): (u64, &str),
+    vote: Vote,
+    snapshot: &Snapshot,
+) -> Result<Vec<u8>, CallError> {
+    let (meta, files) = (&snapshot.meta, snapshot.snapshot.clone());
+    let all: u64 = files.list().iter().map(|file| file.bytes).sum();
+    let (kind, header, have) = match what_it_has(peers, (to, address), &files).await? {
+        Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
+        None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
+    };
+    log_info!(target_node = to, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
+    let header = peers.envelope(to, kind, header);
+    // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
+    let (sender, receiver) = mpsc::channel(2);
+    let (sent, progress) = watch::channel(0);
+    let reading = tokio::spawn(async move {
+        let first = SnapshotPart { part: Some(snapshot_part::Part::Header(header)) };
+        if sender.send(first).await.is_ok() { read_chunks(&files, &have, &sender, &sent).await } else { Ok(()) }
+    });
+    let installing = INSTALLING + Duration::from_secs(all / READ_BYTES);
+    let reply = peers.send_snapshot(address, ReceiverStream::new(receiver), stalled(progress, installing)).await;
+    if reply.is_ok() || reading.is_finished() {
+        if let Ok(Err(error)) = reading.await {
+            log_warn!(target_node = to, %error, "a snapshot could not be read");
+        }
+    } else {
+        reading.abort();
+    }
+    reply
+}
+
+/// How many bytes of each file the other node has; `None` if its version accepts snapshots only as a whole.
+async fn what_it_has(
+    peers: &Peers,
+    (to, address): (u64, &str),
+    files: &SnapshotFiles,
+) -> Result<Option<Vec<u64>>, CallError> {
+    let list = codec::encode(&files.list());
+    let reply = match peers.call(Rpc::Snapshot, address, to, MessageKind::SnapshotHave, list, STALLED).await {
+        Err(CallError::NotUnderstood { .. }) => return Ok(None),
+        reply => reply?,
+    };
+    let have: Option<Vec<u64>> = codec::decode(&reply).ok();
+    let have = have.filter(|have| {
+        have.len() == files.list().len() && have.iter().zip(files.list()).all(|(have, file)| *have <= file.bytes)
+    });
+    let unread = || CallError::Lost { address: address.into(), reason: "what it has cannot be read".into() };
+    have.map(Some).ok_or_else(unread)
+}
+
+/// Sends the files' bytes that the other node lacks; ends early when the receiver is gone.
+async fn read_chunks(
+    files: &SnapshotFiles,
+    have: &[u64],
+    sender: &mpsc::Sender<SnapshotPart>,
+    sent: &watch::Sender<u64>,
+) -> io::Result<()> {
+    for (entry, have) in files.list().iter().zip(have) {
+        let mut left = entry.bytes - have;
+        if left == 0 {
+            continue;
+        }
+        let mut file = blocking::run(|| File::open(files.path().join(&entry.name)))?;
+        file.seek(SeekFrom::Start(*have))?;
+        while left > 0 {
+            let take = left.min(CHUNK_BYTES);
+            let mut chunk = vec![0; usize::try_from(take).expect("a chunk fits into memory")];
+            blocking::run(|| file.read_exact(&mut chunk))?;
+            left -= take;
+            if sender.send(SnapshotPart { part: Some(snapshot_part::Part::Chunk(chunk)) }).await.is_err() {
+                return Ok(());
+            }
+            sent.send_modify(|bytes| *bytes += take);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the reason once the transfer has failed: no bytes were sent for too long, or all were and no answer arrived.
+async fn stalled(mut progress: watch::Receiver<u64>, installing: Duration) -> String {
+    loop {
+        match tokio::time::timeout(STALLED, progress.changed()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => {
+                tokio::time::sleep(installing).await;
+                return format!("it has the whole snapshot and did not answer within {installing:?}");
+            }
+            Err(_) => return format!("nothing could be sent for {STALLED:?}, after {} bytes", *progress.borrow()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_may_take_as_long_as_bytes_go_out() {
+        let (sent, progress) = watch::channel(0);
+        let begun = tokio::time::Instant::now();
+        let end = tokio::spawn(stalled(progress, INSTALLING));
+        for _ in 0..100 {
+            tokio::time::sleep(STALLED - Duration::from_secs(1)).await;
+            sent.send_modify(|bytes| *bytes += 1);
+        }
+        assert!(!end.is_finished());
+        assert!(end.await.unwrap().contains("after 100 bytes"));
+        assert_eq!(begun.elapsed(), (STALLED - Duration::from_secs(1)) * 100 + STALLED);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_answer_has_its_own_time() {
+        let (sent, progress) = watch::channel(0);
+        drop(sent);
+        let begun = tokio::time::Instant::now();
+        assert!(stalled(progress, INSTALLING).await.contains("the whole snapshot"));
+        assert_eq!(begun.elapsed(), INSTALLING);
+    }
+}

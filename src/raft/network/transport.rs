@@ -1,0 +1,147 @@
+//! The interface that carries messages between nodes.
+//!
+//! Nodes implement it with gRPC; a simulation uses a network that delays, loses and cuts messages.
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::envelope::NodeRemoval;
+
+/// Which of the peer service's calls to make.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rpc {
+    /// Raft's heartbeats and votes, which must not be delayed.
+    Heartbeat,
+    /// Raft's log.
+    Raft,
+    /// A snapshot.
+    Snapshot,
+    /// A write that a follower received.
+    Propose,
+    /// Several such writes.
+    ProposeMany,
+    /// The index that a linearizable read must wait for.
+    ReadIndex,
+    /// A node id for a new node.
+    Admit,
+    /// A vote for a new node.
+    Promote,
+    /// A change to the members that a follower was asked to make.
+    ChangeMembers,
+    /// The status of the other node.
+    Status,
+    /// Messages about enforcement points.
+    Points,
+}
+
+/// Why a call got no reply.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// The other node was not reached: it certainly did nothing.
+    #[error("{address} cannot be reached: {reason}")]
+    NotSent {
+        /// The address.
+        address: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The machine at the address is up, but no process accepts connections: the other node has stopped, or not
+    /// started.
+    #[error("{address} cannot be reached: {reason}")]
+    NobodyListens {
+        /// The address.
+        address: String,
+        /// The error from the machine.
+        reason: String,
+    },
+    /// The other node refused before it did anything.
+    #[error("{address} refused: {reason}")]
+    Refused {
+        /// The address.
+        address: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The other side does not know this message, and did nothing: the node has another version, or this is the port for
+    /// its clients.
+    #[error(
+        "{address} does not know this call: either it is the client address of a node instead of its peer address, or the \
+         node runs a version that does not support the call: {reason}"
+    )]
+    NotUnderstood {
+        /// The address.
+        address: String,
+        /// Its answer.
+        reason: String,
+    },
+    /// A joining node has the address of a member. Every member would refuse it.
+    #[error("{reason}")]
+    AddressTaken {
+        /// The member's explanation.
+        reason: String,
+    },
+    /// The other node knows that this one was removed from the cluster, and did nothing.
+    #[error("{address} reports that this node was removed from the cluster")]
+    Removed {
+        /// The address.
+        address: String,
+        /// Its statement of the removal.
+        removal: NodeRemoval,
+    },
+    /// The message may have arrived and may still take effect.
+    #[error("no answer from {address}: {reason}")]
+    Lost {
+        /// The address.
+        address: String,
+        /// The reason.
+        reason: String,
+    },
+}
+
+impl CallError {
+    /// Whether the other node answered with a refusal.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Refused { .. } | Self::NotUnderstood { .. } | Self::AddressTaken { .. } | Self::Removed { .. } => {
+                true
+            }
+            Self::NotSent { .. } | Self::NobodyListens { .. } | Self::Lost { .. } => false,
+        }
+    }
+}
+
+/// Carries messages to other nodes. The caller sets the time limit, and cancels by dropping the future.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends one message, and returns its reply.
+    fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>>;
+
+    /// Sends a snapshot, and returns the reply once it is installed.
+    fn send_snapshot(
+        &self,
+        address: &str,
+        parts: ReceiverStream<SnapshotPart>,
+    ) -> BoxFuture<'_, Result<Reply, CallError>>;
+
+    /// Returns once the connection for short messages to `address` has ended, whichever side ended it; at once if there
+    /// is none. Never returns if the transport cannot tell.
+    fn interrupted(&self, _address: &str) -> BoxFuture<'_, ()> {
+        std::future::pending().boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_does_not_understand_may_be_another_version_or_the_port_for_clients() {
+        let (address, reason) = ("a:1".to_owned(), "no such method".to_owned());
+        let said = CallError::NotUnderstood { address, reason }.to_string();
+        for part in ["a:1", "client address", "version", "no such method"] {
+            assert!(said.contains(part), "{said}");
+        }
+    }
+}

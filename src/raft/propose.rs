@@ -1,0 +1,495 @@
+//! Proposes commands: on this node if it leads, otherwise through the leader.
+//!
+//! Invariant: a proposal is sent again only after an answer that it certainly did not enter a log. Everything else ends
+//! as *unknown*.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use quorate_core::model::{Error, ErrorCode, Revision};
+use quorate_runtime::clock::{WallClock, monotonic};
+#[cfg(feature = "mutants")]
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::telemetry::part_of_trace;
+use serde::{Deserialize, Serialize, Serializer};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tracing::{Instrument as _, field};
+
+use crate::apply::ClusterSettings;
+use crate::codec::RECORD_BYTES;
+use crate::expiration::ClusterClock;
+use crate::flow_control::{FlowControl, bulk_tuples};
+use crate::forward::{Forwarder, removed};
+use crate::leader::LeaderWatch;
+use crate::network::{Peers, Rejection};
+use crate::overload::OverloadDetector;
+use crate::state_machine::Raft;
+use crate::{Command, CommandBody, FeatureLevel, Outcome, codec, read_index};
+
+/// Pause before asking the same leader again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// How long a proposal waits for the end of a pause before it is rejected, to be tried again.
+const HELD_BACK: Duration = Duration::from_millis(100);
+/// How long a new leader may take to apply what is committed, before a proposal that depends on it is rejected, to be
+/// tried again.
+const CATCH_UP: Duration = Duration::from_secs(2);
+/// The upper limit of concurrent proposals on a node.
+const MOST_IN_FLIGHT: u32 = 1 << 20;
+/// Largest command: an append must hold at least one with its envelope.
+pub(crate) const COMMAND_BYTES: usize = RECORD_BYTES - (1 << 20);
+
+/// Proposes commands for one node.
+pub struct Proposer {
+    raft: Raft,
+    peers: Arc<Peers>,
+    forwarder: Arc<Forwarder>,
+    leader: LeaderWatch,
+    clock: ClusterClock,
+    /// A permit for each proposal that Raft, or the leader on behalf of this node, is still processing.
+    in_flight: Arc<Semaphore>,
+    /// The total number of permits.
+    capacity: u32,
+    /// The lateness of proposals made here, for this node or for others.
+    backlog: Arc<OverloadDetector>,
+    flow: Arc<FlowControl>,
+    /// Whether proposals are held back.
+    paused: watch::Sender<bool>,
+    settings: watch::Receiver<Arc<ClusterSettings>>,
+    /// The results of requests, for a deliberate bug: other nodes do not know them.
+    #[cfg(feature = "mutants")]
+    answered: parking_lot::Mutex<std::collections::HashMap<quorate_core::model::IdempotencyKey, Applied>>,
+}
+
+/// Why a proposal is not accepted.
+enum NoRoom {
+    /// Proposals are held back.
+    Paused,
+    /// Too many are in progress.
+    Full,
+}
+
+/// While this value lives, this node accepts no proposal, and none is in progress.
+pub(crate) struct Pause {
+    paused: watch::Sender<bool>,
+    permits: Option<OwnedSemaphorePermit>,
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        // In this order: a proposal in between is told to try again, not that the node is overloaded.
+        self.permits.take();
+        self.paused.send_replace(false);
+    }
+}
+
+impl Proposer {
+    pub(crate) fn new(
+        raft: Raft,
+        peers: Arc<Peers>,
+        leader: LeaderWatch,
+        clock: Arc<dyn WallClock>,
+        settings: watch::Receiver<Arc<ClusterSettings>>,
+        in_flight: usize,
+    ) -> Self {
+        // Limited, so that a pause can take all permits at once.
+        let capacity = u32::try_from(in_flight).unwrap_or(u32::MAX).min(MOST_IN_FLIGHT);
+        let in_flight = Arc::new(Semaphore::new(capacity as usize));
+        let clock = ClusterClock::new(clock, Arc::clone(&peers), leader.clone());
+        Self {
+            raft,
+            forwarder: Arc::new(Forwarder::new(Arc::clone(&peers))),
+            flow: FlowControl::new(Arc::clone(&peers), leader.clone()),
+            peers,
+            leader,
+            clock,
+            in_flight,
+            capacity,
+            backlog: Arc::default(),
+            paused: watch::Sender::new(false),
+            settings,
+            #[cfg(feature = "mutants")]
+            answered: parking_lot::Mutex::default(),
+        }
+    }
+
+    /// Proposes on this node, which must lead. Used for its own clients and for those of the nodes that forward.
+    pub(crate) async fn propose_here(&self, op_id: u128, body: impl Into<Arc<CommandBody>>) -> Attempt {
+        let body = body.into();
+        if let Some(refused) = self.lacks_level(body.level()).await {
+            return refused;
+        }
+        let permit = match self.room() {
+            Ok(permit) => permit,
+            Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(NoRoom::Paused) => return self.held_back().await,
+        };
+        let (backlog, proposed) = (Arc::clone(&self.backlog), monotonic());
+        if backlog.stands(self.in_flight(), proposed) {
+            return Attempt::GivenUp(ProposeError::Overloaded);
+        }
+        let mut reserved = None;
+        if let Some(tuples) = bulk_tuples(&body) {
+            // A pause waits for the permit.
+            let mut paused = self.paused.subscribe();
+            reserved = tokio::select! {
+                biased;
+                _ = paused.wait_for(|paused| *paused) => None,
+                admitted = self.flow.admit(tuples) => Some(admitted),
+            };
+            if reserved.is_none() {
+                drop(permit);
+                return self.held_back().await;
+            }
+        }
+        #[cfg(feature = "mutants")]
+        let key = body.keyed().map(|(_, request)| request.key.clone());
+        #[cfg(feature = "mutants")]
+        if Mutant::DedupeInMemory.is_on()
+            && let Some(first) = key.as_ref().and_then(|key| self.answered.lock().get(key).cloned())
+        {
+            return Attempt::Applied(Applied { repeated: true, ..first });
+        }
+        let command = Command::new(op_id, self.clock.stamp(), body);
+        let (raft, flow) = (self.raft.clone(), Arc::clone(&self.flow));
+        // Until it is on a majority of disks, and applied here.
+        let span = part_of_trace!("commit", quorate.index = field::Empty);
+        let of_task = span.clone();
+        // A caller that stops waiting must not free the permit while the proposal is still in progress.
+        let written = Unattended::new(async move {
+            let written = raft.client_write(command).instrument(of_task).await;
+            drop(permit);
+            if let Ok(response) = &written {
+                backlog.through(proposed, monotonic());
+                flow.applied_here(reserved, &response.data);
+                span.record("quorate.index", response.data.revision.index());
+            }
+            written
+        })
+        .await;
+        #[cfg(feature = "mutants")]
+        if let (Some(key), Ok(response)) = (key, &written)
+            && !matches!(response.data.outcome, super::Outcome::Refused(_))
+        {
+            self.answered.lock().insert(key, response.data.clone());
+        }
+        match written {
+            Ok(response) => Attempt::Applied(response.data),
+            // Refused before it was appended.
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+                if forward.reason == ForwardReason::LeaseExpired {
+                    let why = "the leader does not reach a majority of the voters";
+                    return Attempt::Rejected(Rejection::NotConfirmed(why.into()));
+                }
+                let leader = forward.leader_id.zip(forward.leader_node);
+                Attempt::Rejected(Rejection::NotLeader { leader })
+            }
+            // The command was appended here, and then another leader's log replaced it; or the node stopped. It may
+            // still commit.
+            Err(error) => Attempt::GivenUp(ProposeError::Unknown(error.to_string())),
+        }
+    }
+
+    /// The answer to a proposal during a pause.
+    async fn held_back(&self) -> Attempt {
+        let mut paused = self.paused.subscribe();
+        // The leader after the pause is looked up then, here or on the node that forwarded the proposal.
+        let _ = tokio::time::timeout(HELD_BACK, paused.wait_for(|paused| !paused)).await;
+        Attempt::Rejected(Rejection::NotLeader { leader: None })
+    }
+
+    /// The answer to a command that needs a higher feature level than the cluster has; `None` for any other.
+    ///
+    /// A state never loses a level, but that of a new leader may lack the entry that raised it. So one that is too low
+    /// counts only once everything committed is applied here.
+    async fn lacks_level(&self, needed: FeatureLevel) -> Option<Attempt> {
+        if self.settings.borrow().level >= needed {
+            return None;
+        }
+        let catching_up = async {
+            let committed = read_index::confirm(&self.raft).await?.index();
+            let applied = self.raft.wait(None).applied_index_at_least(Some(committed), "the feature level").await;
+            applied.map(drop).map_err(|error| Rejection::NotConfirmed(error.to_string()))
+        };
+        match tokio::time::timeout(CATCH_UP, catching_up).await {
+            Ok(Ok(())) => {}
+            Ok(Err(rejection)) => return Some(Attempt::Rejected(rejection)),
+            Err(_) => {
+                let why = "the leader has not applied everything that is committed";
+                return Some(Attempt::Rejected(Rejection::NotConfirmed(why.into())));
+            }
+        }
+        let level = self.settings.borrow().level;
+        let why = || format!("it needs feature level {needed}, but the cluster is at {level}");
+        (needed > level).then(|| Attempt::GivenUp(ProposeError::NotProposed(why())))
+    }
+
+    /// The time, as far as the cluster agrees.
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        &self.clock
+    }
+
+    /// The number of proposals in progress.
+    fn in_flight(&self) -> usize {
+        self.capacity as usize - self.in_flight.available_permits()
+    }
+
+    /// Takes the permit for one more proposal.
+    fn room(&self) -> Result<OwnedSemaphorePermit, NoRoom> {
+        let permit = Arc::clone(&self.in_flight).try_acquire_owned();
+        // Checked after taking the permit: a pause is announced before it takes the permits, so it waits for proposals
+        // that took one without seeing it.
+        if *self.paused.borrow() {
+            return Err(NoRoom::Paused);
+        }
+        permit.map_err(|_| NoRoom::Full)
+    }
+
+    /// Holds back proposals and waits until none is in progress; `None` if some still are at `deadline`.
+    pub(crate) async fn pause(&self, deadline: Instant) -> Option<Pause> {
+        self.paused.send_replace(true);
+        let mut pause = Pause { paused: self.paused.clone(), permits: None };
+        let all = Arc::clone(&self.in_flight).acquire_many_owned(self.capacity);
+        let permits = tokio::time::timeout_at(deadline.into(), all).await.ok()?;
+        pause.permits = Some(permits.expect("the semaphore is never closed"));
+        Some(pause)
+    }
+
+    async fn attempt(&self, op_id: u128, (body, bytes): (&Arc<CommandBody>, usize), deadline: Instant) -> Attempt {
+        let Some((leader, address)) = self.leader.wait(deadline).await else {
+            const NOBODY: &str = "no leader was elected in time; is a majority of the nodes up?";
+            return Attempt::GivenUp(ProposeError::NotProposed(NOBODY.into()));
+        };
+        let left = deadline.saturating_duration_since(monotonic());
+        if leader == self.peers.me().node_id {
+            let proposal = self.propose_here(op_id, Arc::clone(body));
+            let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
+            return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::GivenUp(late()));
+        }
+        let _permit = match self.room() {
+            Ok(permit) => permit,
+            Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(NoRoom::Paused) => return Attempt::Rejected(Rejection::NotLeader { leader: None }),
+        };
+        let begun = monotonic();
+        if self.backlog.stands(self.in_flight(), begun) {
+            return Attempt::GivenUp(ProposeError::Overloaded);
+        }
+        let deposed = self.leader.another_than(leader, &address.peer);
+        let to = (leader, address.peer.clone());
+        let attempt = self.forwarder.forward(to, op_id, (body, bytes), deadline, deposed).await;
+        if let Attempt::Applied(_) = &attempt {
+            // Proposals that waited here for their turn are late too, and the leader does not know.
+            self.backlog.through(begun, monotonic());
+        }
+        attempt
+    }
+
+    async fn run(&self, body: CommandBody, deadline: Instant) -> Result<Applied, ProposeError> {
+        let body = Arc::new(body);
+        let bytes = codec::encoded_bytes(&body);
+        if bytes > COMMAND_BYTES {
+            return Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES });
+        }
+        let op_id: u128 = rand::random();
+        let gone = self.peers.removed();
+        loop {
+            if *gone.borrow() {
+                return Err(removed());
+            }
+            let asked = self.leader.current();
+            match self.attempt(op_id, (&body, bytes), deadline).await {
+                Attempt::Applied(applied) => return Ok(applied),
+                Attempt::GivenUp(error) => return Err(error),
+                Attempt::Rejected(rejection) if monotonic() + RETRY_PAUSE >= deadline => {
+                    let what = match rejection {
+                        Rejection::NotLeader { .. } => "the leader changed and none could be reached in time".into(),
+                        Rejection::NotConfirmed(reason) => reason,
+                    };
+                    return Err(ProposeError::NotProposed(what));
+                }
+                // A leader elected since the request was sent is asked at once.
+                Attempt::Rejected(_) => match asked {
+                    Some((id, address)) => {
+                        let another = self.leader.another_than(id, &address.peer);
+                        let _ = tokio::time::timeout(RETRY_PAUSE, another).await;
+                    }
+                    None => tokio::time::sleep(RETRY_PAUSE).await,
+                },
+            }
+        }
+    }
+}
+
+impl Propose for Proposer {
+    fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        let span = part_of_trace!("propose");
+        self.run(body, deadline).instrument(span).boxed()
+    }
+}
+
+// The result of one attempt to propose, and its form between nodes.
+
+/// The result of one attempt to propose.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "AttemptWire<Applied, ProposeError, Rejection>")]
+pub(crate) enum Attempt {
+    /// It was committed and applied.
+    Applied(Applied),
+    /// The attempt ended, and must not be repeated.
+    GivenUp(ProposeError),
+    /// The command certainly entered no log, and another node, or this one later, may accept it.
+    Rejected(Rejection),
+}
+
+/// The form of an attempt between nodes, which predates the names above.
+type AttemptWire<A, E, R> = Result<Result<A, E>, R>;
+
+impl Serialize for Attempt {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let told: AttemptWire<&Applied, &ProposeError, &Rejection> = match self {
+            Self::Applied(applied) => Ok(Ok(applied)),
+            Self::GivenUp(error) => Ok(Err(error)),
+            Self::Rejected(rejection) => Err(rejection),
+        };
+        told.serialize(serializer)
+    }
+}
+
+impl From<AttemptWire<Applied, ProposeError, Rejection>> for Attempt {
+    fn from(told: AttemptWire<Applied, ProposeError, Rejection>) -> Self {
+        match told {
+            Ok(Ok(applied)) => Self::Applied(applied),
+            Ok(Err(error)) => Self::GivenUp(error),
+            Err(rejection) => Self::Rejected(rejection),
+        }
+    }
+}
+
+// The interface for the services: propose a command, and learn where it was applied and with which outcome.
+
+/// The result of an entry that was committed and applied. The same on every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applied {
+    /// The log index of its effect: the zookie of the write. For a repetition, the index of the first request's effect.
+    pub revision: Revision,
+    /// Its outcome.
+    pub outcome: Outcome,
+    /// Whether it repeats a request that already took effect, and so changed nothing.
+    pub repeated: bool,
+}
+
+impl Applied {
+    /// The result of an entry that repeats no earlier request.
+    #[must_use]
+    pub fn first(revision: Revision, outcome: Outcome) -> Self {
+        Self { revision, outcome, repeated: false }
+    }
+}
+
+/// Why a proposal has no outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ProposeError {
+    /// The command certainly did not enter the log. Trying again is safe.
+    #[error("nothing was written: {0}")]
+    NotProposed(String),
+    /// The command may or may not take effect.
+    #[error("the outcome of the write is unknown: {0}")]
+    Unknown(String),
+    /// Too many proposals are waiting. The command certainly did not enter the log.
+    #[error("nothing was written: too many writes are waiting; slow down and try again")]
+    Overloaded,
+    /// The command is larger than a log entry may be. It certainly did not enter the log.
+    #[error(
+        "nothing was written: the request needs {bytes} bytes in the log, but the limit is {limit}; split it (for a \
+         schema, remove fewer definitions and relations at once)"
+    )]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+        /// The limit.
+        limit: usize,
+    },
+}
+
+impl From<ProposeError> for Error {
+    fn from(error: ProposeError) -> Self {
+        let code = match &error {
+            ProposeError::NotProposed(_) => ErrorCode::Unavailable,
+            ProposeError::Unknown(_) => ErrorCode::OutcomeUnknown,
+            ProposeError::Overloaded => ErrorCode::ResourceExhausted,
+            ProposeError::TooLarge { .. } => ErrorCode::InvalidArgument,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// Replicates commands. On a node that does not lead, the proposal is forwarded.
+pub trait Propose: Send + Sync {
+    /// Proposes `body` and waits until the leader has committed and applied it.
+    fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>>;
+}
+
+// Work that is completed even if nobody waits for it any more.
+
+/// Runs `W` where it is awaited, without the cost of a task of its own. If the waiting side goes away, a task takes
+/// over.
+pub(crate) struct Unattended<W>(Option<Pin<Box<W>>>)
+where
+    W: Future<Output: Send> + Send + 'static;
+
+impl<W: Future<Output: Send> + Send + 'static> Unattended<W> {
+    pub(crate) fn new(work: W) -> Self {
+        Self(Some(Box::pin(work)))
+    }
+}
+
+impl<W: Future<Output: Send> + Send + 'static> Future for Unattended<W> {
+    type Output = W::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<W::Output> {
+        let work = self.0.as_mut().expect("nobody awaits what has ended");
+        let outcome = ready!(work.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(outcome)
+    }
+}
+
+impl<W: Future<Output: Send> + Send + 'static> Drop for Unattended<W> {
+    fn drop(&mut self) {
+        // Without a runtime, the node is being torn down.
+        if let Some(work) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(work);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn it_ends_with_and_without_somebody_who_waits() {
+        assert_eq!(Unattended::new(async { 7 }).await, 7);
+        let (begin, begun) = oneshot::channel::<()>();
+        let (end, ended) = oneshot::channel();
+        let work = Unattended::new(async move {
+            begun.await.expect("it begins");
+            end.send(()).expect("somebody listens");
+        });
+        assert!(tokio::time::timeout(Duration::from_millis(1), work).await.is_err(), "it has not begun");
+        begin.send(()).expect("it goes on");
+        ended.await.expect("it comes to its end");
+    }
+}

@@ -1,0 +1,104 @@
+//! The basic operation: turns a state at an index into that of a new cluster with one member and an empty log.
+//!
+//! What remains: everything that can be read, at its old index. What is new: the lineage, so that no zookie or message
+//! of the old cluster is accepted as one of this cluster; the members, of which there is one; the log, which begins
+//! after the index; and the terms, which are above all terms that the state knows of.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::Membership as Members;
+use quorate_core::model::Revision;
+use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{AppliedState, ClusterSettings};
+use crate::log::{LogError, LogStore};
+use crate::openraft_types::{StoredMembership, Vote};
+use crate::replica::{NodeIdentity, ReplicaError};
+use crate::{NodeAddress, codec, identity};
+
+/// Added to the hash chain, to distinguish the new cluster's history from the old one's.
+const CHAIN: &[u8] = b"a cluster was founded";
+
+/// The properties of the new cluster.
+#[derive(Debug, Clone)]
+pub(super) struct NewCluster {
+    /// The new cluster's lineage, and its member's id.
+    pub(super) membership: NodeIdentity,
+    /// The addresses of its only member.
+    pub(super) address: NodeAddress,
+    /// A term that the member may have voted in.
+    pub(super) term: u64,
+    /// The record of the clusters whose zookies remain valid.
+    pub(super) previous_clusters: Vec<u8>,
+}
+
+/// Turns `state`, whose applied record is `applied`, and the empty `log` into those of a new cluster. The caller syncs
+/// both.
+pub(super) async fn found<S: StateStore>(
+    state: &S,
+    log: &LogStore,
+    mut applied: AppliedState,
+    founding: &NewCluster,
+) -> Result<(), ReplicaError> {
+    let NewCluster { membership: NodeIdentity { lineage, node_id }, address, term, previous_clusters } = founding;
+    let nothing = || ReplicaError::Start("nothing was ever applied to this state".into());
+    let last = applied.last.ok_or_else(nothing)?;
+    let before = applied.membership.membership().nodes().map(|(id, _)| *id);
+    let others: Vec<u64> = before.filter(|id| id != node_id).collect();
+    applied.retired.extend(others);
+    applied.retired.remove(node_id);
+    applied.next_node_id = applied.next_node_id.max(node_id.saturating_add(1));
+    let nodes = BTreeMap::from([(*node_id, address.clone())]);
+    let members = Members::new(vec![BTreeSet::from([*node_id])], nodes).expect("the only voter is among the members");
+    applied.membership = StoredMembership::new(Some(last), members);
+    let mut hash = blake3::Hasher::new();
+    hash.update(CHAIN).update(&applied.chain).update(&lineage.to_be_bytes()).update(&node_id.to_be_bytes());
+    applied.chain = *hash.finalize().as_bytes();
+
+    // The level stays: data written under it remains.
+    let level = ClusterSettings::read(state)?.level;
+    let mut batch = state.batch();
+    batch.put_meta(MetaKey::Applied, &codec::encode_at(level, &applied))?;
+    batch.put_meta(MetaKey::Identity, &identity::of_state(*lineage))?;
+    batch.put_meta(MetaKey::Cluster, previous_clusters)?;
+    batch.commit(applied.revision())?;
+    // Its first election is for a later term: no log id of the old cluster is used again.
+    let vote = Vote::new((*term).max(last.leader_id.term), *node_id);
+    log.begin_after(last, vote).await.map_err(LogError::from)?;
+    log.write_identity(&identity::of_log(founding.membership)).await?;
+    Ok(())
+}
+
+// The clusters whose zookies are still valid here: those that this one was restored from, if its operator kept their
+// zookies.
+//
+// A zookie of one of them names an index up to that of the backup, and the same state there. Beyond it, this cluster's
+// indexes belong to other entries: the state that such a zookie saw is lost, and no state of this cluster will ever
+// contain it. The new lineage in every zookie of this cluster distinguishes the two, so an index is never taken for
+// the other cluster's.
+
+/// The maximum number that is remembered; the oldest are dropped first.
+const MAX_PREVIOUS_CLUSTERS: usize = 16;
+
+/// A cluster that this one continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousCluster {
+    /// Its lineage.
+    pub lineage: u64,
+    /// The last index that both share.
+    pub through: Revision,
+}
+
+/// The clusters that the one in `store` was restored from, the oldest first.
+pub fn previous_clusters(store: &dyn StateStore) -> Result<Vec<PreviousCluster>, StoreError> {
+    let Some(record) = store.meta(MetaKey::Cluster)? else { return Ok(Vec::new()) };
+    codec::decode(&record).map_err(|error| StoreError::Corrupt { place: "forebears", what: error.to_string() })
+}
+
+/// The record of a cluster that continues `last`, whose own previous clusters are `before`.
+pub(super) fn record(mut before: Vec<PreviousCluster>, last: Option<PreviousCluster>) -> Vec<u8> {
+    before.extend(last);
+    let spare = before.len().saturating_sub(MAX_PREVIOUS_CLUSTERS);
+    codec::encode(&before.split_off(spare))
+}

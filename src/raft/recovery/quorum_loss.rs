@@ -1,0 +1,258 @@
+//! A stopped node that is all that remains of its cluster: reports what it holds, and founds a new cluster from it.
+//!
+//! The whole log is kept. Entries beyond the index that the node knew to be committed have an unknown outcome: any of
+//! them may have been acknowledged, and this node would have committed them as a leader. Dropping them could lose
+//! promised writes; keeping them breaks no promise, since no client was told that they failed.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::EntryPayload;
+use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
+use quorate_core::model::Revision;
+use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptions};
+
+use super::new_cluster;
+use super::new_cluster::{NewCluster, found};
+use crate::apply::{AppliedState, Applier, Apply, ApplyError};
+use crate::log::LogStore;
+use crate::openraft_types::{LogId, StoredMembership};
+use crate::replica::{NodeIdentity, ReplicaError, log_dir, state_dir};
+use crate::snapshot::SnapshotFolder;
+use crate::{NodeAddress, identity};
+
+/// The number of bytes of the log that are applied at a time.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// Why no cluster can be founded from a node.
+#[derive(Debug, thiserror::Error)]
+pub enum SurvivorError {
+    /// Its databases cannot be opened or written.
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+    /// Its state cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Its log cannot be read, or the new folder cannot be written.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// It has applied nothing.
+    #[error("node {node_id} has applied nothing of its cluster's log: choose another node, or restore a backup")]
+    Empty {
+        /// Its id.
+        node_id: u64,
+    },
+    /// Its log needs another version of this program.
+    #[error("{0}")]
+    Level(String),
+    /// The node was removed while the cluster still existed.
+    #[error("node {node_id} was removed from its cluster, and does not have later writes: choose another node")]
+    NotAMember {
+        /// Its id.
+        node_id: u64,
+    },
+    /// It is the only voter, and can work alone.
+    #[error("node {node_id} is the only voter of its cluster, and can work without the others: start it")]
+    NothingLost {
+        /// Its id.
+        node_id: u64,
+    },
+    /// The log was purged beyond the end of both its state and its snapshot.
+    #[error(
+        "the state of node {node_id} ends at index {applied}, but its log begins after {purged}: the entries in between \
+         are lost, so the rest of its data cannot be trusted. Choose another node, or restore a backup"
+    )]
+    Gap {
+        /// Its id.
+        node_id: u64,
+        /// The last index of the state.
+        applied: u64,
+        /// The last purged index of the log.
+        purged: u64,
+    },
+}
+
+impl SurvivorError {
+    fn of_apply(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Store(error) => Self::Store(error),
+            ApplyError::Level { .. } => Self::Level(error.to_string()),
+            ApplyError::Gap { .. } => Self::Io(io::Error::new(io::ErrorKind::InvalidData, error)),
+        }
+    }
+}
+
+/// A member that is not in the new cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostMember {
+    /// Its id, which is never assigned again.
+    pub node_id: u64,
+    /// Its addresses.
+    pub address: NodeAddress,
+    /// Whether it voted.
+    pub voter: bool,
+}
+
+/// The data that a stopped node holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SurvivalReport {
+    /// Its cluster and its id.
+    pub membership: NodeIdentity,
+    /// The end of its log, or of its state if that is later.
+    pub last: Revision,
+    /// The term of the last entry. Of two survivors, the one with the later term has more; with equal terms, the one
+    /// with the later end.
+    pub last_term: u64,
+    /// The last index that it knew to be committed; later entries have an unknown outcome.
+    pub committed: Revision,
+    /// The last index that it had applied.
+    pub applied: Revision,
+    /// The number of entries that contradict a later snapshot, and so were never committed; they are left out.
+    pub contradicted: u64,
+    /// The other members, by id.
+    pub lost: Vec<LostMember>,
+}
+
+/// The open databases of a stopped node.
+pub struct Survivor {
+    log: LogStore,
+    state: Arc<RocksStore>,
+    options: StoreOptions,
+    members: StoredMembership,
+    term: u64,
+    report: SurvivalReport,
+}
+
+impl Survivor {
+    /// Opens the databases in `dir`, which belong to `membership`, as a start of the node would, and examines them.
+    pub async fn open(dir: &Path, membership: NodeIdentity, options: StoreOptions) -> Result<Self, SurvivorError> {
+        let mut log = LogStore::open(&log_dir(dir)).map_err(ReplicaError::from)?;
+        let state = Arc::new(RocksStore::open(&state_dir(dir), options.clone())?);
+        identity::check(&log, &*state, membership)?;
+        let mut applied = Applier::open(Arc::clone(&state))?.state().clone();
+        let snapshot = SnapshotFolder::open(&dir.join("snapshots"))?.current();
+        if let Some(newer) = snapshot.filter(|snapshot| snapshot.meta.last_log_id > applied.last) {
+            // The installation of this snapshot was interrupted. The next start would also finish it.
+            state.install(newer.snapshot.path())?;
+            applied = Applier::open(Arc::clone(&state))?.state().clone();
+        }
+        let node_id = membership.node_id;
+        let last_applied = applied.last.ok_or(SurvivorError::Empty { node_id })?;
+        let LogTail { last, contradicted } = tail(&mut log, node_id, last_applied).await?;
+        let members = members_at_the_end(&log, &applied, last)?;
+        let committed = log.read_committed().await?.filter(|id| *id <= last).max(Some(last_applied));
+        let vote = log.read_vote().await?;
+        let report = SurvivalReport {
+            membership,
+            last: Revision::new(last.index),
+            last_term: last.leader_id.term,
+            committed: Revision::new(committed.map_or(0, |id| id.index)),
+            applied: Revision::new(last_applied.index),
+            contradicted,
+            lost: lost(&members, node_id),
+        };
+        let voters: Vec<u64> = members.voter_ids().collect();
+        if members.get_node(&node_id).is_none() || applied.retired.contains(&node_id) {
+            return Err(SurvivorError::NotAMember { node_id });
+        }
+        if voters == [node_id] {
+            return Err(SurvivorError::NothingLost { node_id });
+        }
+        let term = vote.map_or(0, |vote| vote.leader_id.term);
+        Ok(Self { log, state, options, members, term, report })
+    }
+
+    /// The data that the node holds.
+    #[must_use]
+    pub fn report(&self) -> &SurvivalReport {
+        &self.report
+    }
+
+    /// Writes the databases of a new cluster, with this node as the only member, to the folder `into`: the whole state,
+    /// and the whole log applied to it. They are synced; the names in `into` are not.
+    pub async fn found(self, lineage: u64, into: &Path) -> Result<NodeIdentity, SurvivorError> {
+        let node_id = self.report.membership.node_id;
+        let membership = NodeIdentity { lineage, node_id };
+        let checkpoint = into.join("checkpoint");
+        self.state.checkpoint(&checkpoint)?;
+        let state = Arc::new(RocksStore::open(&state_dir(into), self.options)?);
+        state.install(&checkpoint)?;
+        fs::remove_dir_all(&checkpoint)?;
+        let mut applier = Applier::open(Arc::clone(&state))?;
+        let (mut from, end) = (self.report.applied.index() + 1, self.report.last.index() + 1);
+        while from < end {
+            let piece = self.log.read(from, end, PIECE_BYTES)?;
+            let Some(last) = piece.last() else {
+                let what = format!("entry {from} of the log is missing");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, what).into());
+            };
+            from = last.log_id.index + 1;
+            applier.apply(&piece).map_err(SurvivorError::of_apply)?;
+        }
+        let address = self.members.get_node(&node_id).cloned().unwrap_or_default();
+        let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;
+        // Nobody can know any more which of the old cluster's zookies name a state that exists here.
+        let previous_clusters = new_cluster::record(Vec::new(), None);
+        let founding = NewCluster { membership, address, term: self.term, previous_clusters };
+        found(&*state, &log, applier.state().clone(), &founding).await?;
+        state.sync()?;
+        Ok(membership)
+    }
+}
+
+/// The part of the log after the state.
+struct LogTail {
+    /// Its last entry, or the state's if the log adds none.
+    last: LogId,
+    /// The number of entries after the state that do not follow from it.
+    contradicted: u64,
+}
+
+async fn tail(log: &mut LogStore, node_id: u64, applied: LogId) -> Result<LogTail, SurvivorError> {
+    let LogState { last_purged_log_id: purged, last_log_id: last } = log.get_log_state().await?;
+    let Some(last) = last.filter(|last| last.index > applied.index) else {
+        return Ok(LogTail { last: applied, contradicted: 0 });
+    };
+    let known = log.read(applied.index, applied.index + 1, usize::MAX)?;
+    let there = known.first().map(|entry| entry.log_id).or(purged.filter(|id| id.index == applied.index));
+    match there {
+        Some(same) if same == applied => Ok(LogTail { last, contradicted: 0 }),
+        // The log matching property (Raft paper, section 5.3): entries that follow a different entry than the one
+        // committed at its index were never committed.
+        Some(_) => Ok(LogTail { last: applied, contradicted: last.index - applied.index }),
+        None => {
+            let purged = purged.map_or(0, |id| id.index);
+            Err(SurvivorError::Gap { node_id, applied: applied.index, purged })
+        }
+    }
+}
+
+/// The members according to the last entry about them, committed or not.
+fn members_at_the_end(log: &LogStore, applied: &AppliedState, last: LogId) -> io::Result<StoredMembership> {
+    let mut members = applied.membership.clone();
+    let (mut from, end) = (applied.revision().index() + 1, last.index + 1);
+    while from < end {
+        let piece = log.read(from, end, PIECE_BYTES)?;
+        let Some(next) = piece.last().map(|entry| entry.log_id.index + 1) else { break };
+        for entry in piece {
+            if let EntryPayload::Membership(changed) = entry.payload {
+                members = StoredMembership::new(Some(entry.log_id), changed);
+            }
+        }
+        from = next;
+    }
+    Ok(members)
+}
+
+fn lost(members: &StoredMembership, survivor: u64) -> Vec<LostMember> {
+    let voters: Vec<u64> = members.voter_ids().collect();
+    let others = members.nodes().filter(|(id, _)| **id != survivor);
+    let lost = |(id, address): (&u64, &NodeAddress)| LostMember {
+        node_id: *id,
+        address: address.clone(),
+        voter: voters.contains(id),
+    };
+    others.map(lost).collect()
+}

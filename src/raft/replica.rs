@@ -1,0 +1,636 @@
+//! One member of the cluster: its log, its state, its Raft instance, and its interfaces.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::RaftMetrics;
+use openraft::storage::RaftLogStorage;
+use quorate_core::model::{Revision, SuspensionHistory};
+use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
+use quorate_runtime::log_warn;
+use quorate_runtime::telemetry::WarningKind;
+use quorate_storage::graph::Graphs;
+use quorate_storage::store::{CheckpointStore, Footprint, MetaKey, RocksStore, StateStore, StoreError, StoreOptions};
+use tokio::sync::{Mutex, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::apply::{ClusterSettings, FloorTable, RunningShadows};
+use crate::election::timeouts;
+use crate::enforcement::EnforcementPoints;
+use crate::expiration::ExpirationTask;
+use crate::history_retention::{HistoryOptions, WatermarkTask};
+use crate::leader::LeaderWatch;
+use crate::log::{LogCounters, LogError, LogStore};
+use crate::log_retention::{CatchUpRetention, LogPurger, LogRetention, SnapshotTransfers};
+use crate::network::ActiveDelegations;
+use crate::network::{AdmitReply, Announcement, Network, PeerIdentity, Peers, Rejection, Transport};
+use crate::openraft_types::TypeConfig;
+use crate::propose::{Applied, Propose, Proposer};
+use crate::read_index::ReadIndex;
+use crate::snapshot::SnapshotFolder;
+use crate::state_machine::{AppliedMark, Raft, StateMachine};
+use crate::status::ReplicaStatus;
+use crate::{
+    CommandBody, FeatureLevel, NodeAddress, Outcome, SourceSummary, SupportedLevels, blocking, enforcement,
+    graph_loader, history_retention, identity, read_index, suspension_expiry,
+};
+
+type Metrics = RaftMetrics<TypeConfig>;
+
+/// A running member of a cluster.
+pub struct Replica {
+    peers: Arc<Peers>,
+    raft: Raft,
+    store: Arc<dyn StateStore>,
+    graphs: Arc<Graphs>,
+    checkpoints: Arc<dyn CheckpointStore>,
+    snapshots: Arc<SnapshotFolder>,
+    proposer: Arc<Proposer>,
+    read_index: ReadIndex,
+    applied: watch::Receiver<AppliedMark>,
+    floors: watch::Receiver<Arc<FloorTable>>,
+    shadows: Arc<RunningShadows>,
+    suspensions: watch::Receiver<Arc<SuspensionHistory>>,
+    points: Arc<EnforcementPoints>,
+    retired: watch::Receiver<Arc<BTreeSet<u64>>>,
+    settings: watch::Receiver<Arc<ClusterSettings>>,
+    counters: Arc<LogCounters>,
+    history: HistoryOptions,
+    clock: Arc<dyn WallClock>,
+    leader: LeaderWatch,
+    /// When this node last accepted a message from a leader.
+    heard_leader: parking_lot::Mutex<Instant>,
+    /// The lock for changes to the members or of the leader: one at a time.
+    changing: Mutex<()>,
+    delegations: ActiveDelegations,
+    kept_log: Arc<LogRetention>,
+    /// The member for which more of the log is kept than usual.
+    kept: watch::Receiver<Option<CatchUpRetention>>,
+    /// Stops the tasks of the replica.
+    stopping: CancellationToken,
+}
+
+impl Replica {
+    /// Creates the empty databases of a new member and marks them as its own, synced. The node must not act as this
+    /// member before this has returned.
+    pub async fn format(dir: &Path, membership: NodeIdentity, store: &StoreOptions) -> Result<(), ReplicaError> {
+        let log = LogStore::open(&log_dir(dir))?;
+        let state = RocksStore::open(&state_dir(dir), store.clone())?;
+        identity::write(&log, &state, membership).await?;
+        state.sync()?;
+        Ok(())
+    }
+
+    /// Opens the databases and starts Raft.
+    pub async fn open(options: ReplicaOptions, transport: Arc<dyn Transport>) -> Result<Arc<Self>, ReplicaError> {
+        let log = LogStore::open(&log_dir(&options.dir))?;
+        let state = Arc::new(RocksStore::open(&state_dir(&options.dir), options.store.clone())?);
+        let look_every = options.history.note_every();
+        let replica = Self::start(options, log, Arc::clone(&state), transport, Arc::new(SystemClock)).await?;
+        let collection = history_retention::collect(state, look_every);
+        tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(collection));
+        Ok(replica)
+    }
+
+    /// Starts Raft with its dependencies.
+    pub(crate) async fn start<S: CheckpointStore>(
+        options: ReplicaOptions,
+        log: LogStore,
+        state: Arc<S>,
+        transport: Arc<dyn Transport>,
+        clock: Arc<dyn WallClock>,
+    ) -> Result<Arc<Self>, ReplicaError> {
+        let NodeIdentity { lineage, node_id } = options.membership;
+        identity::check(&log, &*state, options.membership)?;
+        let snapshots = SnapshotFolder::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
+        let snapshots = Arc::new(snapshots);
+        let (graphs, wanted) = graph_loader::graphs_of(&*state, options.graph_bytes);
+        let supported = options.announcement.levels;
+        let identity = PeerIdentity { lineage, node_id };
+        let peers = Arc::new(Peers::new(identity, options.announcement.clone(), transport));
+        let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&snapshots), supported)?;
+        let settings = machine.watch_settings();
+        let level = settings.borrow().level;
+        if !supported.include(level) {
+            return Err(ReplicaError::Level { level, supported });
+        }
+        let (applied, floors, retired) = (machine.watch(), machine.watch_floors(), machine.watch_retired());
+        let (shadows, counters, table) = (machine.shadows(), log.counters(), machine.watch_points());
+        let suspensions = machine.watch_suspensions();
+        cover_state(&log, &machine, &state, &snapshots).await?;
+        let home = settings.borrow().home_region.clone();
+        let abroad = home.is_some() && options.announcement.locality.region != home;
+        let config = timeouts::raft_config(&options, abroad)?;
+        let transfers = Arc::new(SnapshotTransfers::default());
+        let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
+        let raft = Raft::new(node_id, Arc::new(config), network, log, machine)
+            .await
+            .map_err(|error| ReplicaError::Start(error.to_string()))?;
+        let leader = LeaderWatch::new(raft.server_metrics());
+        tokio::spawn(leader.clone().log_changes(node_id));
+        tokio::spawn(leader.clone().tell_addresses(Arc::clone(&peers)));
+        let (calls, stamps) = (Arc::clone(&peers), Arc::clone(&clock));
+        let known = settings.clone();
+        let proposer = Proposer::new(raft.clone(), calls, leader.clone(), stamps, known, options.waiting_writes);
+        let proposer = Arc::new(proposer);
+        let read_index = ReadIndex::start(raft.clone(), Arc::clone(&peers), leader.clone());
+        let points = EnforcementPoints::start(enforcement::PointDependencies {
+            raft: raft.clone(),
+            peers: Arc::clone(&peers),
+            leader: leader.clone(),
+            proposer: Arc::clone(&proposer),
+            applied: applied.clone(),
+            table,
+        });
+        let stopping = CancellationToken::new();
+        let (keeping, kept) = watch::channel(None);
+        let kept_log = LogRetention { transfers, budget: options.keep_log_bytes, dir: log_dir(&options.dir) };
+        let kept_log = Arc::new(kept_log);
+        let keeper = LogPurger {
+            raft: raft.clone(),
+            log: Arc::clone(&kept_log),
+            snapshots: Arc::clone(&snapshots),
+            entries: options.keep_entries,
+            kept: keeping,
+        };
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(keeper.run()));
+        let beating = timeouts::keep_beating(raft.clone(), leader.clone(), options.heartbeat);
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(beating));
+        let advance = WatermarkTask {
+            options: options.history,
+            node_id,
+            store: Arc::clone(&state) as _,
+            applied: applied.clone(),
+            leader: leader.clone(),
+            proposer: Arc::clone(&proposer),
+        };
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(advance.run()));
+        if options.graph_bytes > 0 {
+            let (graphs, store) = (Arc::clone(&graphs), Arc::clone(&state) as Arc<dyn StateStore>);
+            let filling = graph_loader::keep_filled(graphs, store, wanted, stopping.clone());
+            tokio::spawn(stopping.clone().run_until_cancelled_owned(filling));
+        }
+        let removal = ExpirationTask {
+            options: options.history,
+            store: Arc::clone(&state) as _,
+            applied: applied.clone(),
+            settings: settings.clone(),
+            leader: leader.clone(),
+            proposer: Arc::clone(&proposer),
+        };
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(removal.run()));
+        let expiry = suspension_expiry::run(suspensions.clone(), leader.clone(), Arc::clone(&proposer));
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(expiry));
+        let (checkpoints, store): (Arc<dyn CheckpointStore>, Arc<dyn StateStore>) = (Arc::clone(&state) as _, state);
+        let changing = Mutex::new(());
+        let replica = Arc::new(Self {
+            peers,
+            raft,
+            store,
+            graphs,
+            checkpoints,
+            snapshots,
+            proposer,
+            read_index,
+            applied,
+            floors,
+            shadows,
+            suspensions,
+            points,
+            retired,
+            settings,
+            counters,
+            history: options.history,
+            clock,
+            leader,
+            heard_leader: parking_lot::Mutex::new(monotonic()),
+            changing,
+            delegations: ActiveDelegations::default(),
+            kept_log,
+            kept,
+            stopping,
+        });
+        let settling = Self::keep_settled(Arc::downgrade(&replica), replica.leader.clone());
+        tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(settling));
+        let homing = Self::keep_home(Arc::downgrade(&replica), replica.leader.clone());
+        tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(homing));
+        let measuring = Self::keep_measuring(Arc::downgrade(&replica), replica.leader.clone());
+        tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(measuring));
+        let placing = Self::keep_localities(Arc::downgrade(&replica), replica.leader.clone());
+        tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(placing));
+        replica.run_beside(Self::keep_watching_leader(Arc::downgrade(&replica), replica.leader.clone()));
+        if !abroad {
+            replica.run_beside(Self::keep_standing_first(Arc::downgrade(&replica), replica.leader.clone()));
+        }
+        Ok(replica)
+    }
+
+    /// Makes this node the only voter of a new cluster. Does nothing if the cluster has already begun.
+    pub async fn bootstrap(&self, address: NodeAddress) -> Result<(), ReplicaError> {
+        let start = |error: String| ReplicaError::Start(error);
+        if self.raft.is_initialized().await.map_err(|error| start(error.to_string()))? {
+            return Ok(());
+        }
+        let members = std::collections::BTreeMap::from([(self.peers.me().node_id, address)]);
+        self.raft.initialize(members).await.map_err(|error| start(error.to_string()))
+    }
+
+    /// Reports to the cluster, from now on, that this node is reached at `address`, if the cluster knows another
+    /// address.
+    pub fn announce_address(self: &Arc<Self>, address: NodeAddress) {
+        let telling = Self::keep_address(Arc::downgrade(self), self.leader.clone(), address);
+        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(telling));
+    }
+
+    /// The cluster's lineage.
+    #[must_use]
+    pub fn lineage(&self) -> u64 {
+        self.peers.me().lineage
+    }
+
+    /// This node's id in it.
+    #[must_use]
+    pub fn node_id(&self) -> u64 {
+        self.peers.me().node_id
+    }
+
+    /// The state store.
+    #[must_use]
+    pub fn store(&self) -> &Arc<dyn StateStore> {
+        &self.store
+    }
+
+    /// The graphs in memory in front of it.
+    #[must_use]
+    pub fn graphs(&self) -> &Arc<Graphs> {
+        &self.graphs
+    }
+
+    /// How much history this node would keep as the leader.
+    #[must_use]
+    pub fn history(&self) -> HistoryOptions {
+        self.history
+    }
+
+    /// The proposer, for writes.
+    #[must_use]
+    pub fn proposer(&self) -> &Arc<Proposer> {
+        &self.proposer
+    }
+
+    /// The read index, for linearizable reads.
+    #[must_use]
+    pub fn read_index(&self) -> &ReadIndex {
+        &self.read_index
+    }
+
+    /// This node's wall clock.
+    #[must_use]
+    pub fn clock(&self) -> &Arc<dyn WallClock> {
+        &self.clock
+    }
+
+    /// Follows what this node has applied.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<AppliedMark> {
+        self.applied.clone()
+    }
+
+    /// Follows the floors that this node has applied. Never behind [`Replica::applied`].
+    #[must_use]
+    pub fn floors(&self) -> watch::Receiver<Arc<FloorTable>> {
+        self.floors.clone()
+    }
+
+    /// Follows the suspensions that this node has applied. Never behind [`Replica::applied`].
+    #[must_use]
+    pub fn suspensions(&self) -> watch::Receiver<Arc<SuspensionHistory>> {
+        self.suspensions.clone()
+    }
+
+    /// The running shadows, as far as this node has applied.
+    #[must_use]
+    pub fn shadows(&self) -> Arc<RunningShadows> {
+        Arc::clone(&self.shadows)
+    }
+
+    /// The enforcement points.
+    #[must_use]
+    pub fn points(&self) -> &Arc<EnforcementPoints> {
+        &self.points
+    }
+
+    /// The cluster's settings, as far as this node has applied.
+    #[must_use]
+    pub fn settings(&self) -> Arc<ClusterSettings> {
+        Arc::clone(&self.settings.borrow())
+    }
+
+    /// Follows the cluster's settings.
+    #[must_use]
+    pub fn watch_settings(&self) -> watch::Receiver<Arc<ClusterSettings>> {
+        self.settings.clone()
+    }
+
+    /// Whether this program can continue from the state in `folder`.
+    pub(crate) fn snapshot_fits(&self, folder: &Path) -> Result<(), ReplicaError> {
+        let settings = match self.checkpoints.peek(folder, MetaKey::Settings)? {
+            Some(record) => ClusterSettings::decode(&record)?,
+            None => ClusterSettings::default(),
+        };
+        let (level, supported) = (settings.level, self.peers.announcement().levels);
+        if supported.include(level) { Ok(()) } else { Err(ReplicaError::Level { level, supported }) }
+    }
+
+    /// Follows whether this node was removed from its cluster. Then it does not know later writes, and must not answer
+    /// for the cluster.
+    #[must_use]
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.peers.removed()
+    }
+
+    /// The status of this node and the cluster, as this node knows it.
+    #[must_use]
+    pub fn status(&self) -> ReplicaStatus {
+        let metrics = self.metrics();
+        let entries = self.counters.entries.load(Ordering::Relaxed);
+        let fsyncs = self.counters.fsyncs.load(Ordering::Relaxed);
+        let [graph, graph_relationships] = self.graphs.size().map(|size| size as u64);
+        let footprint = Footprint { graph, graph_relationships, ..self.store.footprint() };
+        let state = (self.store.oldest(), *self.applied.borrow(), footprint);
+        let removed = *self.peers.removed().borrow();
+        let about = (self.settings(), self.peers.announcement().levels);
+        let too_far = self.too_far().map(|found| WarningKind::TooFar.says(found));
+        let kept = self.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
+        let not_made =
+            self.snapshots.making().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
+        let wrong_clock = self.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
+        let gone = removed.then(|| WarningKind::Removed.says(REMOVED));
+        let warnings = gone.into_iter().chain(too_far).chain(kept).chain(not_made).chain(wrong_clock).collect();
+        let reach = (self.peers.round_trips(), warnings);
+        let mut status = ReplicaStatus::new(self.lineage(), removed, &metrics, state, about, reach, (entries, fsyncs));
+        status.warn_of_silence(self.election_timeout());
+        status
+    }
+
+    /// The sources of all stores, as far as this node has applied.
+    #[must_use]
+    pub fn source_summary(&self) -> SourceSummary {
+        let now = self.clock.now().max(self.applied.borrow().cluster_time);
+        // A store that cannot be read stops the node by itself.
+        SourceSummary::read(&*self.store, now).unwrap_or_default()
+    }
+
+    /// Waits until the replica fails, and returns the reason. A replica that was shut down has not failed.
+    pub async fn failed(&self) -> Option<String> {
+        // These metrics change with the leader and end with the replica. The full metrics change with each entry, and
+        // would wake this task as often.
+        let mut changes = self.leader.clone();
+        loop {
+            let lives = changes.changed().await;
+            if let Err(fatal) = self.metrics().running_state {
+                return match fatal {
+                    openraft::errors::Fatal::Stopped => None,
+                    other => Some(cause_of(&other)),
+                };
+            }
+            // A clean stop is reported before the end; an end without a report is a panic.
+            if !lives {
+                return Some("the replica stopped unexpectedly".into());
+            }
+        }
+    }
+
+    /// Stops the replica. Everything acknowledged is already on disk.
+    pub async fn shutdown(&self) {
+        self.stopping.cancel();
+        if let Err(error) = self.raft.shutdown().await {
+            log_warn!(%error, "the replica did not stop cleanly");
+        }
+    }
+
+    pub(crate) fn identity(&self) -> PeerIdentity {
+        self.peers.me()
+    }
+
+    pub(crate) fn peers(&self) -> &Arc<Peers> {
+        &self.peers
+    }
+
+    pub(crate) fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// The removed members, as far as this node has applied.
+    pub(crate) fn retired(&self) -> Arc<BTreeSet<u64>> {
+        Arc::clone(&self.retired.borrow())
+    }
+
+    pub(crate) fn leader(&self) -> &LeaderWatch {
+        &self.leader
+    }
+
+    pub(crate) fn changing(&self) -> &Mutex<()> {
+        &self.changing
+    }
+
+    pub(crate) fn heard_leader(&self) -> &parking_lot::Mutex<Instant> {
+        &self.heard_leader
+    }
+
+    pub(crate) fn delegations(&self) -> &ActiveDelegations {
+        &self.delegations
+    }
+
+    /// Runs `task` until the replica is shut down.
+    pub(crate) fn run_beside(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(task));
+    }
+
+    pub(crate) fn kept_log(&self) -> &LogRetention {
+        &self.kept_log
+    }
+
+    /// Returns a copy of the metrics: holding the reference would block openraft's writer.
+    pub(crate) fn metrics(&self) -> Metrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// The same store as [`Replica::store`].
+    pub(crate) fn checkpoints(&self) -> &Arc<dyn CheckpointStore> {
+        &self.checkpoints
+    }
+
+    pub(crate) fn snapshots(&self) -> &Arc<SnapshotFolder> {
+        &self.snapshots
+    }
+
+    pub(crate) async fn read_index_here(&self) -> Result<Revision, Rejection> {
+        read_index::confirm(&self.raft).await
+    }
+
+    pub(crate) async fn admit(&self, address: NodeAddress, deadline: Instant) -> Result<AdmitReply, String> {
+        match self.proposer.propose(CommandBody::AdmitNode(address), deadline).await {
+            Ok(Applied { outcome: Outcome::Admitted { node_id }, .. }) => {
+                Ok(AdmitReply { lineage: self.lineage(), node_id })
+            }
+            Ok(Applied { outcome, .. }) => Err(format!("the cluster answered an admission with {outcome:?}")),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+/// What a removed node tells its operator.
+const REMOVED: &str = "this node was removed from the cluster; to use its machine again, join it as a new node with an \
+                       empty data folder";
+
+/// Makes a snapshot if the state is ahead of the log. openraft then purges the log up to the state, and a follower that
+/// is further behind needs a snapshot that reaches as far.
+async fn cover_state(
+    log: &LogStore,
+    machine: &StateMachine,
+    store: &Arc<impl CheckpointStore>,
+    snapshots: &Arc<SnapshotFolder>,
+) -> Result<(), ReplicaError> {
+    let end = log.clone().get_log_state().await.map_err(ReplicaError::Snapshots)?;
+    let covered = snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id);
+    let applied = machine.last_applied();
+    if covered >= applied || (applied <= end.last_log_id && covered >= end.last_purged_log_id) {
+        return Ok(());
+    }
+    let (store, snapshots) = (Arc::clone(store), Arc::clone(snapshots));
+    blocking::aside(move || snapshots.build(&*store)).await.map_err(ReplicaError::Snapshots)?;
+    Ok(())
+}
+
+/// The folder of the log of the node in `dir`.
+pub(crate) fn log_dir(dir: &Path) -> PathBuf {
+    dir.join("log")
+}
+
+/// The folder of its state.
+pub(crate) fn state_dir(dir: &Path) -> PathBuf {
+    dir.join("state")
+}
+
+// What a replica needs to know of its node.
+
+/// A node's cluster, and its id there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeIdentity {
+    /// The cluster's lineage.
+    pub lineage: u64,
+    /// The node's id in it, never used before and never again.
+    pub node_id: u64,
+}
+
+impl NodeIdentity {
+    /// The id of the node that a cluster begins with.
+    pub const FIRST_NODE_ID: u64 = 1;
+}
+
+/// What a replica needs to know of its node.
+#[derive(Debug, Clone)]
+pub struct ReplicaOptions {
+    /// The data folder.
+    pub dir: PathBuf,
+    /// The cluster and node that the data belongs to.
+    pub membership: NodeIdentity,
+    /// Interval of the leader's heartbeats.
+    pub heartbeat: Duration,
+    /// Shortest and longest silence of the leader before a follower stands for election.
+    pub election_timeout: (Duration, Duration),
+    /// Log entries after which a snapshot is made.
+    pub snapshot_after_entries: u64,
+    /// Log entries kept behind a snapshot for followers that are a little late.
+    pub keep_entries: u64,
+    /// The disk budget of the log, in bytes, while more is kept for members that catch up.
+    pub keep_log_bytes: u64,
+    /// The maximum number of concurrent writes.
+    pub waiting_writes: usize,
+    /// How much history is kept.
+    pub history: HistoryOptions,
+    /// The state store's options.
+    pub store: StoreOptions,
+    /// Memory for the graph in front of the store; 0 for none.
+    pub graph_bytes: usize,
+    /// The announcement of this node.
+    pub announcement: Announcement,
+}
+
+// Why a replica does not start, or stops by itself.
+
+/// Why a replica could not be opened or made.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicaError {
+    /// The log database failed.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The state database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The snapshot folder failed.
+    #[error("snapshots: {0}")]
+    Snapshots(std::io::Error),
+    /// The data belongs to another node.
+    #[error(
+        "{what} belongs to {found}, not to {expected}: the data of two nodes was mixed, or part of it was removed. Move \
+         the whole data folder away, and join as a new node with an empty one"
+    )]
+    Foreign {
+        /// The part of the data.
+        what: &'static str,
+        /// Its owner.
+        found: String,
+        /// The expected owner.
+        expected: String,
+    },
+    /// The data is from a cluster at a level that this program does not support.
+    #[error(
+        "the data is from a cluster at feature level {level}, but this version only supports {supported}: start the \
+         previous version, or a newer one"
+    )]
+    Level {
+        /// The cluster's level.
+        level: FeatureLevel,
+        /// The levels that this program supports.
+        supported: SupportedLevels,
+    },
+    /// The Raft settings do not fit together.
+    #[error("raft settings: {0}")]
+    Settings(String),
+    /// openraft refused to start.
+    #[error("the replica could not start: {0}")]
+    Start(String),
+}
+
+/// The cause of a fault in plain words: for one of the disk, openraft says first, in its own terms, what it was doing.
+pub(crate) fn cause_of(fault: &Fatal<TypeConfig>) -> String {
+    if *fault == Fatal::Panicked {
+        return "a part of it panicked; the log says where".to_owned();
+    }
+    let text = fault.to_string();
+    text.rsplit_once("std::io::error::Error: ").map_or(text.as_str(), |(_, cause)| cause).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use openraft::{ErrorSubject, ErrorVerb, StorageError};
+
+    use super::*;
+
+    #[test]
+    fn a_fault_of_the_disk_is_told_without_terms_of_the_library() {
+        let full = io::Error::other("the log could not be synced: No space left on device");
+        let fault = StorageError::from_io_error(ErrorSubject::LogIndex(7), ErrorVerb::Write, full);
+        assert_eq!(cause_of(&Fatal::StorageError(fault)), "the log could not be synced: No space left on device");
+        assert!(cause_of(&Fatal::Panicked).contains("panicked"));
+    }
+}

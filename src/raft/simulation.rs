@@ -1,0 +1,87 @@
+//! What a simulation needs from replication beyond what a node does: a replica on a simulated disk, network and clock,
+//! and a decoder for the bytes of its log.
+//!
+//! Public because `tests/sim` is outside of the crate. Nodes do not use this module, and no code in a node asks whether
+//! it is simulated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use openraft::EntryPayload;
+use quorate_runtime::clock::WallClock;
+use quorate_storage::store::CheckpointStore;
+use quorate_wire::quorate::peer::Envelope;
+
+use crate::codec::{self, CodecError};
+use crate::log::{LogCounters, LogDevice, LogStore};
+use crate::network::{MessageKind, Transport};
+use crate::openraft_types::Entry;
+use crate::replica::{NodeIdentity, Replica, ReplicaError, ReplicaOptions};
+use crate::{Command, identity};
+
+/// The dependencies of a replica.
+pub struct ReplicaDependencies<S> {
+    /// The device under the log.
+    pub log: Arc<dyn LogDevice>,
+    /// The state store.
+    pub state: Arc<S>,
+    /// The connections to the other nodes.
+    pub transport: Arc<dyn Transport>,
+    /// The clock that stamps commands.
+    pub clock: Arc<dyn WallClock>,
+}
+
+impl<S: CheckpointStore> ReplicaDependencies<S> {
+    /// Marks an empty log and state as those of `membership`, as [`Replica::format`] does.
+    pub async fn format(&self, membership: NodeIdentity) -> Result<(), ReplicaError> {
+        identity::write(&self.log_store()?, &*self.state, membership).await
+    }
+
+    /// Starts a replica, as [`Replica::open`] does. The folder in `options` is used for the snapshots.
+    pub async fn start(self, options: ReplicaOptions) -> Result<Arc<Replica>, ReplicaError> {
+        let log = self.log_store()?;
+        Replica::start(options, log, self.state, self.transport, self.clock).await
+    }
+
+    fn log_store(&self) -> Result<LogStore, ReplicaError> {
+        Ok(LogStore::over(Arc::clone(&self.log), Arc::new(LogCounters::default()))?)
+    }
+}
+
+/// Whether a message asks for a vote: a node that gives one must remember it, whatever happens to its machine.
+#[must_use]
+pub fn asks_for_vote(envelope: &Envelope) -> bool {
+    MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::Vote)
+}
+
+/// Whether a message asks a member to send a snapshot to another one.
+#[must_use]
+pub fn delegates_snapshot(envelope: &Envelope) -> bool {
+    MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::DelegateSnapshot)
+}
+
+/// An entry of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoggedEntry {
+    /// Its index.
+    pub index: u64,
+    /// The term of the leader that appended it.
+    pub term: u64,
+    /// Its command; `None` for entries that Raft appends for itself.
+    pub command: Option<Command>,
+    /// The members from this entry on, if it changes them.
+    pub members: Option<BTreeSet<u64>>,
+}
+
+impl LoggedEntry {
+    /// Reads an entry as a [`LogDevice`] keeps it.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let entry: Entry = codec::decode(bytes)?;
+        let (command, members) = match entry.payload {
+            EntryPayload::Normal(command) => (Some(command), None),
+            EntryPayload::Blank => (None, None),
+            EntryPayload::Membership(members) => (None, Some(members.nodes().map(|(id, _)| *id).collect())),
+        };
+        Ok(Self { index: entry.log_id.index, term: entry.log_id.leader_id.term, command, members })
+    }
+}

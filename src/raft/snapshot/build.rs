@@ -1,0 +1,304 @@
+//! Tracks whether snapshots can be made. A failure costs a node only disk space: the log is not shortened, and another
+//! attempt follows.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use openraft::metrics::RaftMetrics;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::METRICS;
+use quorate_runtime::{log_info, log_warn};
+use quorate_storage::store::StoreError;
+use tokio::sync::watch;
+
+use crate::openraft_types::TypeConfig;
+use crate::replica::Replica;
+
+/// The pause after the first failure. Each later one is twice as long as the previous one.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// The longest pause.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// The disk space that a snapshot needs at once, in addition to the data that is only in memory.
+const ROOM: u64 = 16 << 20;
+
+/// The reason why the last snapshot could not be made.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BuildFailure {
+    why: String,
+    pause: Duration,
+    again: Instant,
+}
+
+impl fmt::Display for BuildFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no snapshot can be created, so the log grows: {}. The node keeps trying", self.why)
+    }
+}
+
+/// The result of the last attempt to make a snapshot.
+#[derive(Debug, Default)]
+pub(crate) struct BuildStatus(watch::Sender<Option<BuildFailure>>);
+
+impl BuildStatus {
+    /// Follows the failure. Changes with each failed attempt.
+    pub(crate) fn watch(&self) -> watch::Receiver<Option<BuildFailure>> {
+        self.0.subscribe()
+    }
+
+    /// Whether another attempt is due after a failure.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.0.borrow().as_ref().is_some_and(|failed| failed.again <= now)
+    }
+
+    /// Records a success.
+    pub(crate) fn succeeded(&self) {
+        METRICS.snapshot_failing.set(0);
+        if self.0.send_replace(None).is_some() {
+            log_info!("snapshots can be created again");
+        }
+    }
+
+    /// Records a failure.
+    pub(crate) fn failed(&self, error: &io::Error) {
+        METRICS.snapshot_failing.set(1);
+        let why = error.to_string();
+        let (told, pause) = match &*self.0.borrow() {
+            None => (false, FIRST_PAUSE),
+            Some(before) => (before.why == why, (before.pause * 2).min(LONGEST_PAUSE)),
+        };
+        let failed = BuildFailure { why, pause, again: monotonic() + pause };
+        if !told {
+            log_warn!("{failed}");
+        }
+        self.0.send_replace(Some(failed));
+    }
+}
+
+/// Whether the state itself is damaged, which no later attempt repairs, rather than missing space or a missing folder.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<StoreError>());
+    matches!(cause, Some(StoreError::Corrupt { .. }))
+}
+
+/// Refuses a snapshot that would fill the disk of `folder`: all other writes there would then fail too. `in_memory` is
+/// the number of bytes of the state that are not written yet.
+pub(super) fn room(folder: &Path, in_memory: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(folder)?;
+    let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), in_memory.saturating_add(ROOM));
+    if free >= needed {
+        return Ok(());
+    }
+    let what =
+        format!("{} has {} MiB of free space, and a snapshot needs {}", folder.display(), free >> 20, needed >> 20);
+    Err(io::Error::new(io::ErrorKind::StorageFull, what))
+}
+
+// Makes a snapshot on request, and purges the log that it covers, except for entries that a member still needs to
+// catch up.
+
+/// How long to wait for a snapshot before asking for it again.
+const SNAPSHOT_RETRY: Duration = Duration::from_millis(500);
+/// Interval of the checks of which members need the log.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// A member that answers, but has lacked entries for longer than this, is catching up.
+const MOMENT: Duration = Duration::from_secs(1);
+
+impl Replica {
+    /// Makes a snapshot of the applied state, and purges the log that it covers. Entries that a member needs to catch
+    /// up are kept, within the disk budget.
+    pub async fn snapshot(&self, deadline: Instant) -> Result<(), String> {
+        let target = self.applied().borrow().revision.index();
+        if target == 0 {
+            return Err("nothing is applied yet, so there is nothing to snapshot".into());
+        }
+        let mut failures = self.snapshots().making().watch();
+        failures.mark_unchanged();
+        let covered = loop {
+            // Repeated each time: a request is dropped while another snapshot is being made, which may cover less.
+            self.raft().trigger().snapshot().await.map_err(|error| error.to_string())?;
+            let built =
+                move |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.as_ref().is_some_and(|id| id.index >= target);
+            match self.raft().wait(Some(SNAPSHOT_RETRY)).metrics(built, "a snapshot of what is applied").await {
+                Ok(metrics) => break metrics.snapshot.map_or(0, |id| id.index),
+                Err(error) if monotonic() >= deadline => return Err(error.to_string()),
+                Err(_) if failures.has_changed().is_ok_and(|changed| changed) => {
+                    if let Some(failure) = &*failures.borrow_and_update() {
+                        return Err(failure.to_string());
+                    }
+                }
+                Err(_) => {}
+            }
+        };
+        let upto = self.nobody_needs(covered, deadline).await;
+        if upto <= self.status().purged {
+            return Ok(());
+        }
+        self.raft().trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
+        let purged =
+            move |metrics: &RaftMetrics<TypeConfig>| metrics.purged.as_ref().is_some_and(|id| id.index >= upto);
+        let left = deadline.saturating_duration_since(monotonic());
+        self.raft()
+            .wait(Some(left))
+            .metrics(purged, "the log to be purged")
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok(())
+    }
+
+    /// The last entry up to `covered` that no member needs. Waits for members that are about to have all entries, and
+    /// for members that do not answer: they come back, or soon count as gone.
+    async fn nobody_needs(&self, covered: u64, deadline: Instant) -> u64 {
+        let begun = monotonic();
+        loop {
+            let need = self.kept_log().need(&self.metrics());
+            let Some(need) = need.filter(|need| need.after < covered) else { return covered };
+            let now = monotonic();
+            if now >= deadline || (need.silence < MOMENT && now.duration_since(begun) >= MOMENT) {
+                return need.after;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::fs;
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use futures::FutureExt as _;
+    use openraft::ChangeMembers;
+    use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+    use quorate_wire::quorate::peer::{Envelope, Reply};
+
+    use super::*;
+    use crate::network::MessageKind;
+    use crate::openraft_types::LogId;
+    use crate::testing::{Answers, quick_replica};
+    use crate::{CallError, CommandBody, Connections, NodeAddress, NodeIdentity, Propose as _, Transport, codec};
+
+    #[tokio::test(start_paused = true)]
+    async fn each_attempt_waits_longer_than_the_one_before_it() {
+        let making = BuildStatus::default();
+        assert!(!making.is_due(monotonic()));
+        let full = io::Error::from(io::ErrorKind::StorageFull);
+        let mut pause = FIRST_PAUSE;
+        for _ in 0..10 {
+            making.failed(&full);
+            assert!(!making.is_due(monotonic()));
+            tokio::time::advance(pause).await;
+            assert!(making.is_due(monotonic()), "{pause:?}");
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+        making.succeeded();
+        assert!(!making.is_due(monotonic()) && making.watch().borrow().is_none());
+        making.failed(&full);
+        tokio::time::advance(FIRST_PAUSE).await;
+        assert!(making.is_due(monotonic()));
+    }
+
+    #[test]
+    fn damage_is_told_from_want_of_room() {
+        let damaged = StoreError::Corrupt { place: "checkpoint", what: String::new() };
+        assert!(is_damage(&io::Error::other(damaged)));
+        for passing in [io::Error::other(StoreError::Engine(String::new())), io::ErrorKind::StorageFull.into()] {
+            assert!(!is_damage(&passing), "{passing}");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        room(dir.path(), 0).unwrap();
+        assert_eq!(room(dir.path(), u64::MAX).unwrap_err().kind(), io::ErrorKind::StorageFull);
+    }
+
+    /// The connection to a member that accepts the log up to the entry `has`, and nothing else.
+    fn slow_member(has: Arc<AtomicU64>) -> Arc<dyn Transport> {
+        Arc::new(Answers(move |_, address, envelope: Envelope| {
+            let has = has.load(Ordering::Relaxed);
+            async move {
+                // openraft sends the rest at once.
+                tokio::time::sleep(Duration::from_millis(2)).await;
+                if !matches!(MessageKind::of(&envelope), Ok(MessageKind::Append)) {
+                    return Err(CallError::NotSent { address, reason: "it takes nothing but the log".to_owned() });
+                }
+                let append: AppendEntriesRequest<TypeConfig> = codec::decode(&envelope.payload).unwrap();
+                let all = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
+                let taken = append.entries.iter().map(|entry| entry.log_id).take_while(|id| id.index <= has).last();
+                let response = match taken.or(append.prev_log_id) {
+                    Some(LogId { index, .. }) if index > has => AppendEntriesResponse::<TypeConfig>::Conflict,
+                    taken if taken == all => AppendEntriesResponse::Success,
+                    taken => AppendEntriesResponse::PartialSuccess(taken),
+                };
+                Ok(Reply { payload: codec::encode(&response), ..Reply::default() })
+            }
+            .boxed()
+        }))
+    }
+
+    /// A node that leads a cluster of its own.
+    async fn leader(dir: &Path, transport: Arc<dyn Transport>) -> Arc<Replica> {
+        let membership = NodeIdentity { lineage: 7, node_id: NodeIdentity::FIRST_NODE_ID };
+        let options = quick_replica(dir, membership);
+        Replica::format(dir, membership, &options.store).await.unwrap();
+        let replica = Replica::open(options, transport).await.unwrap();
+        replica.bootstrap(NodeAddress::default()).await.unwrap();
+        replica
+    }
+
+    async fn write(replica: &Replica) {
+        let deadline = monotonic() + Duration::from_secs(30);
+        replica.proposer().propose(CommandBody::AdmitNode(NodeAddress::default()), deadline).await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn what_a_member_needs_that_catches_up_is_not_purged() {
+        const HAS: u64 = 5;
+        let (dir, has) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(HAS)));
+        let replica = leader(dir.path(), slow_member(Arc::clone(&has))).await;
+        write(&replica).await;
+        let added = ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]));
+        replica.raft().change_membership(added, true).await.unwrap();
+        while replica.kept_log().need(&replica.metrics()).is_none() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        for _ in 0..20 {
+            write(&replica).await;
+        }
+
+        let deadline = monotonic() + Duration::from_secs(30);
+        replica.snapshot(deadline).await.unwrap();
+        let status = replica.status();
+        assert!(status.snapshot > 20 && status.purged <= HAS, "{status:?}");
+        has.store(u64::MAX, Ordering::Relaxed);
+        replica.snapshot(deadline).await.unwrap();
+        let status = replica.status();
+        assert_eq!(status.purged, status.snapshot, "it has all of it: {status:?}");
+        replica.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_goes_on_without_the_snapshot_that_cannot_be_made_and_makes_it_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let replica = leader(dir.path(), Arc::new(Connections::default())).await;
+        write(&replica).await;
+        let folder = dir.path().join("snapshots");
+        fs::remove_dir_all(&folder).unwrap();
+        fs::write(&folder, b"no folder").unwrap();
+        let why = replica.snapshot(monotonic() + Duration::from_secs(30)).await.unwrap_err();
+        write(&replica).await;
+        let status = replica.status();
+        assert_eq!((status.snapshot, status.purged), (0, 0));
+        let warning = quorate_runtime::telemetry::WarningKind::SnapshotFails.says(&why);
+        assert!(why.contains("no snapshot can be created") && status.warnings.contains(&warning), "{why}: {status:?}");
+
+        fs::remove_file(&folder).unwrap();
+        fs::create_dir(&folder).unwrap();
+        let made = replica.raft().wait(Some(Duration::from_secs(30)));
+        made.metrics(|metrics| metrics.snapshot.is_some(), "a snapshot, by itself").await.unwrap();
+        write(&replica).await;
+        assert!(replica.status().warnings.is_empty(), "{:?}", replica.status());
+        replica.shutdown().await;
+    }
+}

@@ -1,0 +1,308 @@
+//! Stores a node's one current snapshot.
+//!
+//! `snapshot-N/` holds the files and `snapshot-N.meta` their list, the log position and the members. The meta file is
+//! written last, by rename, after everything else is synced: a snapshot exists only with it. Folders without a meta
+//! file are left over from a crash and are removed at start-up, as are all snapshots but the newest. `incoming/` has
+//! the received part of a snapshot from another node.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use openraft::storage::Snapshot as RaftSnapshot;
+use parking_lot::Mutex;
+use quorate_core::model::Revision;
+use quorate_runtime::{log_debug, log_warn};
+use quorate_storage::store::{CheckpointStore, FileEntry, StoreError};
+
+use super::build;
+use super::build::BuildStatus;
+use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
+use crate::apply::AppliedState;
+use crate::codec;
+use crate::openraft_types::{Snapshot, SnapshotMeta};
+
+const INCOMING: &str = "incoming";
+
+/// The snapshots of one node.
+pub(crate) struct SnapshotFolder {
+    root: PathBuf,
+    incoming: IncomingFolder,
+    making: BuildStatus,
+    state: Mutex<FolderState>,
+}
+
+struct FolderState {
+    current: Option<StoredSnapshot>,
+    next: u64,
+}
+
+/// A state as files, with its description.
+pub(crate) struct StateCheckpoint {
+    /// The applied record in it.
+    pub(crate) state: AppliedState,
+    /// The oldest revision that is readable in it.
+    pub(crate) oldest: Revision,
+    /// The files.
+    pub(crate) files: SnapshotFiles,
+}
+
+#[derive(Clone)]
+struct StoredSnapshot {
+    number: u64,
+    meta: SnapshotMeta,
+    files: SnapshotFiles,
+}
+
+impl SnapshotFolder {
+    /// Opens or creates the folder, and removes what a crash left in it.
+    pub(crate) fn open(root: &Path) -> io::Result<Self> {
+        fs::create_dir_all(root)?;
+        if let Some(parent) = root.parent() {
+            File::open(parent)?.sync_all()?;
+        }
+        let mut kept: Vec<StoredSnapshot> = Vec::new();
+        let mut names = Vec::new();
+        for entry in fs::read_dir(root)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if let Some(number) = name.strip_prefix("snapshot-").and_then(|rest| rest.strip_suffix(".meta")) {
+                kept.push(read_meta(root, number)?);
+            }
+            names.push(name);
+        }
+        kept.sort_by_key(|one| (one.meta.last_log_id, one.number));
+        let current = kept.pop();
+        let keep = current.as_ref().map(|one| folder_name(one.number));
+        for name in names {
+            if name != INCOMING && keep.as_deref() != Some(name.strip_suffix(".meta").unwrap_or(&name)) {
+                remove(&root.join(&name))?;
+            }
+        }
+        let next = current.as_ref().map_or(1, |one| one.number + 1);
+        let incoming = IncomingFolder::new(root.join(INCOMING));
+        let state = Mutex::new(FolderState { current, next });
+        Ok(Self { root: root.to_owned(), incoming, making: BuildStatus::default(), state })
+    }
+
+    /// Whether snapshots can be made.
+    pub(crate) fn making(&self) -> &BuildStatus {
+        &self.making
+    }
+
+    /// The newest snapshot.
+    pub(crate) fn current(&self) -> Option<Snapshot> {
+        let state = self.state.lock();
+        state.current.as_ref().map(|kept| RaftSnapshot { meta: kept.meta.clone(), snapshot: kept.files.clone() })
+    }
+
+    /// Like [`SnapshotFolder::build`], but refuses if the disk has no room for it.
+    pub(crate) fn build_in_room(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
+        build::room(&self.root, store.footprint().memtables)?;
+        self.build(store)
+    }
+
+    /// Makes a snapshot of the current state of `store`. Its log position and members are read from the checkpoint
+    /// itself: `store` may have advanced by then.
+    pub(crate) fn build(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
+        // A node with a state to snapshot follows the log again, and needs no incoming snapshot.
+        self.incoming.clear()?;
+        let (number, made) = self.make(store)?;
+        let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
+        self.keep(StoredSnapshot { number, meta, files: made.files })
+    }
+
+    /// Returns the current files of `store`, for other use than as a snapshot: they are removed with their last user,
+    /// or at the next start.
+    pub(crate) fn build_aside(&self, store: &dyn CheckpointStore) -> io::Result<StateCheckpoint> {
+        self.make(store).map(|(_, made)| made)
+    }
+
+    fn make(&self, store: &dyn CheckpointStore) -> io::Result<(u64, StateCheckpoint)> {
+        let number = self.take_number();
+        let path = self.root.join(folder_name(number));
+        let last = self.current().map(|snapshot| snapshot.snapshot);
+        let earlier = last.as_ref().map(|last| (last.path(), last.list()));
+        let checkpoint = store.checkpoint_after(earlier, &path).map_err(io::Error::other)?;
+        log_debug!(path = %path.display(), read = checkpoint.hashed, "the state as files");
+        let files = SnapshotFiles::new(path, checkpoint.files);
+        let state = match &checkpoint.applied {
+            None => AppliedState::default(),
+            Some(record) => codec::decode(record).map_err(|e| {
+                io::Error::other(StoreError::Corrupt { place: "applied state of a checkpoint", what: e.to_string() })
+            })?,
+        };
+        Ok((number, StateCheckpoint { state, oldest: checkpoint.oldest, files }))
+    }
+
+    /// How many bytes of each of these files this node already has, for a snapshot from another node.
+    pub(crate) fn have(&self, files: &[FileEntry]) -> io::Result<Vec<u64>> {
+        let own = self.current().map(|snapshot| snapshot.snapshot);
+        self.incoming.have(files, own.as_ref())
+    }
+
+    /// Begins to receive a snapshot from another node, without the part that this node already has: `have` is the
+    /// number of bytes of each file, or empty.
+    pub(crate) fn receive(&self, files: Vec<FileEntry>, have: Vec<u64>) -> io::Result<SnapshotReceiver> {
+        self.incoming.receive(files, have, self.root.join(folder_name(self.take_number())))
+    }
+
+    /// The received part of the snapshot that is arriving now.
+    pub(crate) fn arrival(&self) -> Option<SnapshotProgress> {
+        self.incoming.arrival()
+    }
+
+    /// Makes a received snapshot the current one.
+    pub(crate) fn adopt(&self, meta: SnapshotMeta, files: SnapshotFiles) -> io::Result<SnapshotFiles> {
+        let already = self.state.lock().current.as_ref().is_some_and(|kept| kept.files.path() == files.path());
+        if !already {
+            let number = number_of(files.path())?;
+            self.keep(StoredSnapshot { number, meta, files: files.clone() })?;
+        }
+        Ok(files)
+    }
+
+    fn take_number(&self) -> u64 {
+        let mut state = self.state.lock();
+        state.next += 1;
+        state.next - 1
+    }
+
+    fn keep(&self, kept: StoredSnapshot) -> io::Result<Snapshot> {
+        if let Err(error) = write_meta(&self.root, &kept) {
+            // The meta file must be removed before the files, since it declares them a snapshot.
+            if remove(&self.root.join(meta_name(kept.number))).is_err() {
+                kept.files.keep();
+            }
+            return Err(error);
+        }
+        kept.files.keep();
+        let snapshot = RaftSnapshot { meta: kept.meta.clone(), snapshot: kept.files.clone() };
+        let mut state = self.state.lock();
+        let older = state.current.as_ref().is_none_or(|current| current.meta.last_log_id <= kept.meta.last_log_id);
+        let retired = if older { state.current.replace(kept) } else { Some(kept) };
+        drop(state);
+        if let Some(retired) = retired {
+            match remove(&self.root.join(meta_name(retired.number))) {
+                Ok(()) => retired.files.retire(),
+                Err(error) => {
+                    log_warn!(path = %retired.files.path().display(), %error, "an old snapshot stays until the next start");
+                }
+            }
+        }
+        Ok(snapshot)
+    }
+}
+
+fn folder_name(number: u64) -> String {
+    format!("snapshot-{number:08}")
+}
+
+fn meta_name(number: u64) -> String {
+    format!("{}.meta", folder_name(number))
+}
+
+fn number_of(path: &Path) -> io::Result<u64> {
+    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let number = name.strip_prefix("snapshot-").and_then(|digits| digits.parse().ok());
+    number.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{} is not a snapshot folder", path.display()))
+    })
+}
+
+fn read_meta(root: &Path, number: &str) -> io::Result<StoredSnapshot> {
+    let path = root.join(format!("snapshot-{number}.meta"));
+    let damaged =
+        |what: String| io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {what}", path.display()));
+    let number: u64 = number.parse().map_err(|_| damaged("not a snapshot number".into()))?;
+    let (meta, files): (SnapshotMeta, Vec<FileEntry>) =
+        codec::decode(&fs::read(&path)?).map_err(|e| damaged(e.to_string()))?;
+    let files = SnapshotFiles::new(root.join(folder_name(number)), files);
+    files.keep();
+    Ok(StoredSnapshot { number, meta, files })
+}
+
+fn write_meta(root: &Path, kept: &StoredSnapshot) -> io::Result<()> {
+    let temporary = root.join(format!("{}.tmp", folder_name(kept.number)));
+    let write = || {
+        let mut file = File::create(&temporary)?;
+        file.write_all(&codec::encode(&(&kept.meta, kept.files.list())))?;
+        file.sync_all()?;
+        fs::rename(&temporary, root.join(meta_name(kept.number)))?;
+        File::open(root)?.sync_all()
+    };
+    // Best effort: start-up removes what is left over.
+    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+// The files of one snapshot.
+//
+// A folder that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
+
+/// A snapshot's folder and its list of files. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct SnapshotFiles {
+    folder: Arc<Folder>,
+    files: Arc<[FileEntry]>,
+}
+
+#[derive(Debug)]
+struct Folder {
+    path: PathBuf,
+    obsolete: AtomicBool,
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if self.obsolete.load(Ordering::Acquire)
+            && let Err(error) = fs::remove_dir_all(&self.path)
+        {
+            log_warn!(path = %self.path.display(), %error, "an old snapshot could not be removed");
+        }
+    }
+}
+
+impl SnapshotFiles {
+    /// Creates the handle of a folder that is removed with its last user, until [`SnapshotFiles::keep`] is called.
+    pub(super) fn new(path: PathBuf, files: Vec<FileEntry>) -> Self {
+        let folder = Folder { path, obsolete: AtomicBool::new(true) };
+        Self { folder: Arc::new(folder), files: files.into() }
+    }
+
+    /// No files at all.
+    pub(crate) fn none() -> Self {
+        let files = Self::new(PathBuf::new(), Vec::new());
+        files.keep();
+        files
+    }
+
+    /// Keeps the folder after its last user.
+    pub(super) fn keep(&self) {
+        self.folder.obsolete.store(false, Ordering::Release);
+    }
+
+    /// The folder of the files.
+    pub(crate) fn path(&self) -> &Path {
+        &self.folder.path
+    }
+
+    /// The files, in sending order.
+    pub(crate) fn list(&self) -> &[FileEntry] {
+        &self.files
+    }
+
+    /// Removes the folder once nobody uses it any more.
+    pub(super) fn retire(&self) {
+        self.folder.obsolete.store(true, Ordering::Release);
+    }
+}

@@ -1,0 +1,307 @@
+//! Receives a snapshot.
+//!
+//! Received data is stored under the checksums of the files, so that an interrupted transfer can resume, and a transfer
+//! of a later snapshot brings only new files. `HASH` is a whole file, `HASH.part` the beginning of one. Nothing here is
+//! trusted: a snapshot is verified as a whole before it is used.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use quorate_storage::store::{FileEntry, verify_checkpoint};
+
+use super::folder::SnapshotFiles;
+
+/// The received part of a snapshot from another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotProgress {
+    /// The node that sends it; 0 if unknown.
+    pub from: u64,
+    /// The number of received bytes.
+    pub bytes: u64,
+    /// The number of all bytes.
+    pub total: u64,
+}
+
+/// The folder for received files.
+#[derive(Clone)]
+pub(super) struct IncomingFolder {
+    folder: PathBuf,
+    /// The transfer that may write: the last one that began.
+    turn: Arc<AtomicU64>,
+    /// The current transfer.
+    arrival: Arc<Mutex<Option<SnapshotProgress>>>,
+}
+
+impl IncomingFolder {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { folder, turn: Arc::default(), arrival: Arc::default() }
+    }
+
+    pub(super) fn arrival(&self) -> Option<SnapshotProgress> {
+        *self.arrival.lock()
+    }
+
+    fn whole(&self, file: &FileEntry) -> PathBuf {
+        self.folder.join(blake3::Hash::from_bytes(file.blake3).to_hex().as_str())
+    }
+
+    fn part(&self, file: &FileEntry) -> PathBuf {
+        self.whole(file).with_extension("part")
+    }
+
+    /// How many bytes of each of these files are here, including those in `own`. Removes the data of other files.
+    pub(super) fn have(&self, wanted: &[FileEntry], own: Option<&SnapshotFiles>) -> io::Result<Vec<u64>> {
+        fs::create_dir_all(&self.folder)?;
+        let needed: BTreeSet<PathBuf> = wanted.iter().flat_map(|file| [self.whole(file), self.part(file)]).collect();
+        for entry in fs::read_dir(&self.folder)? {
+            let path = entry?.path();
+            if !needed.contains(&path) {
+                fs::remove_file(path)?;
+            }
+        }
+        let mut begun = BTreeSet::new();
+        let have = |file: &FileEntry| -> io::Result<u64> {
+            let whole = self.whole(file);
+            if let Some(own) = own
+                && let Some(same) = own.list().iter().find(|one| one.blake3 == file.blake3 && one.bytes == file.bytes)
+                && !whole.exists()
+            {
+                fs::hard_link(own.path().join(&same.name), &whole)?;
+            }
+            if whole.exists() {
+                return Ok(file.bytes);
+            }
+            // Of several identical files, only one continues from the received part.
+            if !begun.insert(file.blake3) {
+                return Ok(0);
+            }
+            match fs::metadata(self.part(file)) {
+                Ok(part) => Ok(part.len().min(file.bytes)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+                Err(error) => Err(error),
+            }
+        };
+        wanted.iter().map(have).collect()
+    }
+
+    /// Receives `files`, of which `have` gives the number of bytes already here (none if it is empty), to make the
+    /// snapshot `into` of them.
+    pub(super) fn receive(
+        &self,
+        files: Vec<FileEntry>,
+        mut have: Vec<u64>,
+        into: PathBuf,
+    ) -> io::Result<SnapshotReceiver> {
+        if let Some(file) = files.iter().find(|file| !file.has_plain_name()) {
+            return Err(invalid(format!("a snapshot may not hold a file named {:?}", file.name)));
+        }
+        have.resize(files.len(), 0);
+        fs::create_dir_all(&self.folder)?;
+        let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
+        let (bytes, total) = (have.iter().sum(), files.iter().map(|file| file.bytes).sum());
+        let told =
+            ProgressPublisher { arrival: Arc::clone(&self.arrival), now: SnapshotProgress { from: 0, bytes, total } };
+        told.tell();
+        Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, told })
+    }
+
+    /// Removes all received data.
+    pub(super) fn clear(&self) -> io::Result<()> {
+        match fs::remove_dir_all(&self.folder) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Publishes the progress of a transfer, until it ends.
+struct ProgressPublisher {
+    arrival: Arc<Mutex<Option<SnapshotProgress>>>,
+    now: SnapshotProgress,
+}
+
+impl ProgressPublisher {
+    fn tell(&self) {
+        *self.arrival.lock() = Some(self.now);
+    }
+}
+
+impl Drop for ProgressPublisher {
+    fn drop(&mut self) {
+        *self.arrival.lock() = None;
+    }
+}
+
+/// One transfer.
+pub(crate) struct SnapshotReceiver {
+    incoming: IncomingFolder,
+    turn: u64,
+    into: PathBuf,
+    files: Vec<FileEntry>,
+    have: Vec<u64>,
+    /// The file that is being received, and how much of it is missing.
+    open: Option<(File, u64)>,
+    /// The position of the next file.
+    next: usize,
+    told: ProgressPublisher,
+}
+
+impl SnapshotReceiver {
+    /// Sets the sender.
+    pub(crate) fn sent_by(mut self, node_id: u64) -> Self {
+        self.told.now.from = node_id;
+        self.told.tell();
+        self
+    }
+
+    /// Writes the next of the missing bytes, which are sent in the order of the list.
+    pub(crate) fn write(&mut self, mut chunk: &[u8]) -> io::Result<()> {
+        if self.incoming.turn.load(Ordering::Acquire) != self.turn {
+            return Err(io::Error::other("this transfer of a snapshot was replaced by another one"));
+        }
+        self.told.now.bytes += chunk.len() as u64;
+        self.told.tell();
+        while !chunk.is_empty() {
+            if self.open.is_none() {
+                self.open = Some(self.open_next()?);
+            }
+            let (file, left) = self.open.as_mut().expect("it was just opened");
+            let take = usize::try_from(*left).unwrap_or(usize::MAX).min(chunk.len());
+            file.write_all(&chunk[..take])?;
+            *left -= take as u64;
+            chunk = &chunk[take..];
+            if *left == 0 {
+                file.sync_all()?;
+                self.open = None;
+                let done = &self.files[self.next - 1];
+                fs::rename(self.incoming.part(done), self.incoming.whole(done))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the next incomplete file.
+    fn open_next(&mut self) -> io::Result<(File, u64)> {
+        self.skip_whole();
+        let (Some(file), Some(have)) = (self.files.get(self.next), self.have.get(self.next)) else {
+            return Err(invalid("a snapshot has more bytes than its list says".into()));
+        };
+        self.next += 1;
+        let path = self.incoming.part(file);
+        if *have == 0 {
+            return Ok((File::create(path)?, file.bytes));
+        }
+        let open = OpenOptions::new().append(true).open(path)?;
+        // Removes what an earlier transfer wrote after the sender asked for the sizes.
+        open.set_len(*have)?;
+        Ok((open, file.bytes - have))
+    }
+
+    fn skip_whole(&mut self) {
+        while self.files.get(self.next).is_some_and(|file| self.have[self.next] >= file.bytes) {
+            self.next += 1;
+        }
+    }
+
+    /// Makes the snapshot from the received data, and checks sizes and checksums.
+    pub(crate) fn finish(mut self) -> io::Result<SnapshotFiles> {
+        self.skip_whole();
+        if self.open.is_some() || self.next != self.files.len() {
+            return Err(invalid("a snapshot ended before its last file".into()));
+        }
+        let made = self.assemble();
+        if made.is_err() {
+            // Best effort: start-up removes what is left over.
+            let _ = fs::remove_dir_all(&self.into);
+        }
+        // A damaged file must not count as already received.
+        self.incoming.clear()?;
+        made?;
+        Ok(SnapshotFiles::new(self.into, self.files))
+    }
+
+    fn assemble(&self) -> io::Result<()> {
+        fs::create_dir(&self.into)?;
+        for file in &self.files {
+            let path = self.into.join(&file.name);
+            match file.bytes {
+                0 => File::create_new(path)?.sync_all()?,
+                _ => fs::hard_link(self.incoming.whole(file), path)?,
+            }
+        }
+        File::open(&self.into)?.sync_all()?;
+        verify_checkpoint(&self.into, &self.files).map_err(io::Error::other)
+    }
+}
+
+fn invalid(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(name: &str, content: &[u8]) -> FileEntry {
+        FileEntry { name: name.into(), bytes: content.len() as u64, blake3: *blake3::hash(content).as_bytes() }
+    }
+
+    #[test]
+    fn what_came_in_is_not_sent_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let files = vec![entry("a", b"first"), entry("none", b""), entry("b", b"second"), entry("c", b"second")];
+        let incoming = IncomingFolder::new(at("incoming"));
+        assert_eq!(incoming.have(&files, None).unwrap(), [0, 0, 0, 0]);
+        let mut cut = incoming.receive(files.clone(), vec![], at("cut")).unwrap();
+        cut.write(b"firstsec").unwrap();
+        drop(cut);
+
+        // The program may have been restarted in between.
+        let incoming = IncomingFolder::new(at("incoming"));
+        let have = incoming.have(&files, None).unwrap();
+        assert_eq!(have, [5, 0, 3, 0]);
+        let mut rest = incoming.receive(files.clone(), have.clone(), at("rest")).unwrap();
+        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: 0, bytes: 8, total: 17 }));
+        let mut overtaken = incoming.receive(files.clone(), have, at("overtaken")).unwrap().sent_by(3);
+        let error = rest.write(b"ond").expect_err("a later transfer writes now").to_string();
+        assert!(error.contains("replaced by another one"), "{error}");
+        overtaken.write(b"ond").unwrap();
+        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: 3, bytes: 11, total: 17 }));
+        drop(overtaken);
+        assert_eq!(incoming.arrival(), None);
+
+        let later = vec![entry("b", b"second"), entry("d", b"new")];
+        let have = incoming.have(&later, None).unwrap();
+        assert_eq!(have, [6, 0], "a later snapshot has some of the files");
+        let mut rest = incoming.receive(later.clone(), have, at("later")).unwrap();
+        rest.write(b"new").unwrap();
+        let made = rest.finish().unwrap();
+        assert_eq!(fs::read(made.path().join("b")).unwrap(), b"second");
+        assert!(!at("incoming").exists());
+
+        // Files in the node's own snapshot need not be sent either.
+        assert_eq!(incoming.have(&[entry("x", b"new"), entry("y", b"other")], Some(&made)).unwrap(), [3, 0]);
+    }
+
+    #[test]
+    fn a_beginning_that_is_damaged_is_sent_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = vec![entry("a", b"content")];
+        let incoming = IncomingFolder::new(dir.path().join("incoming"));
+        let mut cut = incoming.receive(files.clone(), vec![], dir.path().join("1")).unwrap();
+        cut.write(b"CONT").unwrap();
+        drop(cut);
+        let have = incoming.have(&files, None).unwrap();
+        let mut rest = incoming.receive(files.clone(), have, dir.path().join("2")).unwrap();
+        rest.write(b"ent").unwrap();
+        assert!(rest.finish().expect_err("it is damaged").to_string().contains("checksum"));
+        assert!(!dir.path().join("2").exists());
+        assert_eq!(incoming.have(&files, None).unwrap(), [0]);
+    }
+}

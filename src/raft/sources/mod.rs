@@ -1,0 +1,25 @@
+//! Sources: relationships that follow the rows of a user's own databases. This module has their commands and their
+//! stored state.
+//!
+//! All data of a source lies in the [ledger](quorate_storage::store::KeyValues) of its store: see [`keys`].
+//!
+//! Reads downward: `command` (the requests) → `state` (the record of a source) → `row` (the record of a row) → `keys`.
+
+mod command;
+mod keys;
+mod row;
+mod state;
+
+pub use command::{
+    ChangeRefusal, ChangeSource, Ingest, OpenSource, RowChange, RowUpdate, SourceBound, SourceChange, SourceRefusal,
+    SourceReport, SweepStep,
+};
+pub use keys::leftovers;
+pub(super) use keys::{LedgerKey, is_leftover};
+pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
+pub(super) use row::{put_qualifiers, take_qualifiers};
+pub use state::{
+    OwnedRelation, Phase, ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress, SourceState, find_source,
+    sources, tombstones,
+};
+pub use state::{SourceHealth, SourceSummary};

@@ -1,0 +1,503 @@
+//! openraft's state machine over the state store: apply, and snapshots by checkpoint.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::{FutureExt, Stream, StreamExt};
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use quorate_core::model::{Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits};
+use quorate_runtime::log_info;
+use quorate_runtime::telemetry::{METRICS, seconds};
+use quorate_storage::store::{CheckpointStore, StoreError};
+use tokio::sync::watch;
+
+use crate::apply::{AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, PointTable, RunningShadows};
+use crate::openraft_types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::snapshot::{SnapshotFiles, SnapshotFolder, is_damage};
+use crate::{CommandBody, SupportedLevels, blocking};
+
+/// The maximum number of entries in one batch: limits the memory of a batch, and how long readers wait for the first.
+const BATCH_ENTRIES: usize = 512;
+/// The number of tuples at which a batch ends: an import, or the removal of expired tuples, has hundreds in each entry.
+const BATCH_TUPLES: usize = limits::IMPORT_ENTRY_TUPLES;
+
+/// Batches that take no longer than this are applied on the current thread: handing its other tasks to another thread
+/// costs as much, on each node and for each batch.
+const BRIEF: Duration = Duration::from_millis(1);
+
+/// The position up to which this node has applied. Published only after the effects are visible to readers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AppliedMark {
+    /// The last applied index.
+    pub revision: Revision,
+    /// The hash chain at that index.
+    pub chain: [u8; 32],
+    /// The largest leader time up to that index.
+    pub cluster_time: TimestampMs,
+}
+
+impl AppliedMark {
+    pub(crate) fn of(state: &AppliedState) -> Self {
+        Self { revision: state.revision(), chain: state.chain, cluster_time: state.cluster_time }
+    }
+}
+
+/// openraft's interface to the Raft instance of one node.
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// The state machine of one node.
+pub struct StateMachine {
+    store: Arc<dyn CheckpointStore>,
+    applier: Box<dyn Apply>,
+    snapshots: Arc<SnapshotFolder>,
+    applied: watch::Sender<AppliedMark>,
+    floors: watch::Sender<Arc<FloorTable>>,
+    shadows: Arc<RunningShadows>,
+    points: watch::Sender<Arc<PointTable>>,
+    suspensions: watch::Sender<Arc<SuspensionHistory>>,
+    retired: watch::Sender<Arc<BTreeSet<u64>>>,
+    settings: watch::Sender<Arc<ClusterSettings>>,
+    levels: SupportedLevels,
+    /// How long the last batch took to apply. Decides on which thread the next one is applied, never its result.
+    took: Duration,
+}
+
+impl StateMachine {
+    /// Resumes from the state in `store`, in a program that supports `levels`. The caller checks that these include the
+    /// level of the state.
+    pub(crate) fn open<S: CheckpointStore>(
+        store: Arc<S>,
+        snapshots: Arc<SnapshotFolder>,
+        levels: SupportedLevels,
+    ) -> Result<Self, StoreError> {
+        let applier = Box::new(Applier::open(Arc::clone(&store))?.supporting(levels));
+        let mark = AppliedMark::of(applier.state());
+        let floors = watch::Sender::new(Arc::clone(applier.floors()));
+        let shadows = Arc::<RunningShadows>::default();
+        shadows.follow(applier.shadows());
+        let points = watch::Sender::new(Arc::clone(applier.points()));
+        let suspensions = watch::Sender::new(Arc::clone(applier.suspensions()));
+        let retired = watch::Sender::new(Arc::new(applier.state().retired.clone()));
+        let settings = watch::Sender::new(Arc::clone(applier.settings()));
+        let (applied, took) = (watch::Sender::new(mark), Duration::ZERO);
+        Ok(Self {
+            store,
+            applier,
+            snapshots,
+            applied,
+            floors,
+            shadows,
+            points,
+            suspensions,
+            retired,
+            settings,
+            levels,
+            took,
+        })
+    }
+
+    /// The same for openraft's own tests, in which entries are missing. The state must be empty.
+    #[cfg(test)]
+    pub(crate) fn allowing_gaps<S: CheckpointStore>(self, store: Arc<S>) -> Result<Self, StoreError> {
+        Ok(Self { applier: Box::new(Applier::open(store)?.supporting(self.levels).allowing_gaps()), ..self })
+    }
+
+    /// Follows what is applied.
+    pub(crate) fn watch(&self) -> watch::Receiver<AppliedMark> {
+        self.applied.subscribe()
+    }
+
+    /// Follows the floors in force. Never behind the index of [`StateMachine::watch`].
+    pub(crate) fn watch_floors(&self) -> watch::Receiver<Arc<FloorTable>> {
+        self.floors.subscribe()
+    }
+
+    /// The running shadows, always up to date.
+    pub(crate) fn shadows(&self) -> Arc<RunningShadows> {
+        Arc::clone(&self.shadows)
+    }
+
+    /// Follows the enforcement points. Never behind the index of [`StateMachine::watch`].
+    pub(crate) fn watch_points(&self) -> watch::Receiver<Arc<PointTable>> {
+        self.points.subscribe()
+    }
+
+    /// Follows the suspensions. Never behind the index of [`StateMachine::watch`].
+    pub(crate) fn watch_suspensions(&self) -> watch::Receiver<Arc<SuspensionHistory>> {
+        self.suspensions.subscribe()
+    }
+
+    /// Follows the removed members of the cluster.
+    pub(crate) fn watch_retired(&self) -> watch::Receiver<Arc<BTreeSet<u64>>> {
+        self.retired.subscribe()
+    }
+
+    /// Follows the cluster's settings. Never behind the index of [`StateMachine::watch`].
+    pub(crate) fn watch_settings(&self) -> watch::Receiver<Arc<ClusterSettings>> {
+        self.settings.subscribe()
+    }
+
+    /// The last applied entry.
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        self.applier.state().last
+    }
+
+    fn publish(&self) {
+        // Floors first: a reader at an index must find every floor that was set up to it.
+        tell(&self.floors, self.applier.floors());
+        self.shadows.follow(self.applier.shadows());
+        tell(&self.points, self.applier.points());
+        tell(&self.suspensions, self.applier.suspensions());
+        tell(&self.settings, self.applier.settings());
+        let retired = &self.applier.state().retired;
+        self.retired.send_if_modified(|known| {
+            let changed = **known != *retired;
+            if changed {
+                *known = Arc::new(retired.clone());
+            }
+            changed
+        });
+        self.applied.send_replace(AppliedMark::of(self.applier.state()));
+    }
+
+    fn apply_chunk(&mut self, chunk: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
+        let begin = Instant::now();
+        let applied = self.applier.apply(&entries).map_err(io::Error::other)?;
+        self.publish();
+        // Only measured, and never used by apply itself.
+        self.took = begin.elapsed();
+        METRICS.apply.observe(seconds(self.took));
+        METRICS.entries_applied.inc_by(entries.len() as u64);
+        for (responder, applied) in responders.into_iter().zip(applied) {
+            if let Some(responder) = responder {
+                responder.send(applied);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Publishes `value` to its followers, if it has changed.
+fn tell<T>(followed: &watch::Sender<Arc<T>>, value: &Arc<T>) {
+    followed.send_if_modified(|known| {
+        let changed = !Arc::ptr_eq(known, value);
+        if changed {
+            *known = Arc::clone(value);
+        }
+        changed
+    });
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFiles;
+    type SnapshotBuilder = StateSnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let state = self.applier.state();
+        Ok((state.last, state.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
+    {
+        while let Some(first) = entries.next().await {
+            let mut chunk = vec![first?];
+            let mut tuples = tuples_of(&chunk[0].0);
+            while chunk.len() < BATCH_ENTRIES && tuples < BATCH_TUPLES {
+                // Only entries that are already available: waiting for more would delay the answers to these.
+                let Some(Some(next)) = entries.next().now_or_never() else { break };
+                let next = next?;
+                tuples += tuples_of(&next.0);
+                chunk.push(next);
+            }
+            if self.took <= BRIEF && are_brief(chunk.iter().map(|(entry, _)| entry)) {
+                self.apply_chunk(chunk)?;
+            } else {
+                blocking::run(|| self.apply_chunk(chunk))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
+        StateSnapshotBuilder { store: Arc::clone(&self.store), snapshots: Arc::clone(&self.snapshots) }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFiles) -> Result<(), io::Error> {
+        let (store, snapshots, kept) = (Arc::clone(&self.store), Arc::clone(&self.snapshots), meta.clone());
+        // The snapshot is kept before the state is replaced: after a crash in between, start-up finds a snapshot that
+        // is ahead of the state and installs it again.
+        let install = move || -> io::Result<()> {
+            let files = snapshots.adopt(kept, snapshot)?;
+            store.install(files.path()).map_err(io::Error::other)
+        };
+        blocking::aside(install).await?;
+        self.applier.reload().map_err(io::Error::other)?;
+        let installed = self.applier.state().last;
+        if installed != meta.last_log_id {
+            let what = format!("the snapshot says {:?} and its files say {installed:?}", meta.last_log_id);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
+        let level = self.applier.settings().level;
+        if !self.levels.include(level) {
+            return Err(io::Error::other(ApplyError::Level { level, supported: self.levels }));
+        }
+        log_info!(revision = %self.applier.state().revision(), "installed a snapshot");
+        self.publish();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        Ok(self.snapshots.current())
+    }
+}
+
+/// Makes a snapshot next to the running state: the checkpoint is consistent by itself, whatever is applied meanwhile.
+pub struct StateSnapshotBuilder {
+    store: Arc<dyn CheckpointStore>,
+    snapshots: Arc<SnapshotFolder>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
+    type SnapshotData = SnapshotFiles;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+        let (store, snapshots) = (Arc::clone(&self.store), Arc::clone(&self.snapshots));
+        match blocking::aside(move || snapshots.build_in_room(&*store)).await {
+            Ok(snapshot) => {
+                self.snapshots.making().succeeded();
+                log_info!(last = ?snapshot.meta.last_log_id, "built a snapshot");
+                Ok(snapshot)
+            }
+            Err(error) if is_damage(&error) => Err(error),
+            Err(error) => {
+                self.snapshots.making().failed(&error);
+                // An error would end the replica. Returning the existing snapshot changes nothing, and neither does an
+                // empty one if there is none.
+                let nothing = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotFiles::none() };
+                Ok(self.snapshots.current().unwrap_or_else(nothing))
+            }
+        }
+    }
+}
+
+// Decides which entries are applied on the current thread, and which on another one.
+//
+// Handing this thread's other tasks to another thread costs as much as applying most entries. But an entry that takes
+// long delays those tasks, which may include a heartbeat. The time of earlier entries is no guide: a single entry may
+// scan the whole store. So only entries that are small by their own content are applied on the current thread.
+
+/// The number of tuples that can be looked up and changed in about a millisecond.
+const INLINE_TUPLES: usize = 200;
+
+/// Whether applying these entries takes only a moment, whatever is stored.
+pub(crate) fn are_brief<'a>(entries: impl Iterator<Item = &'a Entry>) -> bool {
+    let mut tuples = 0;
+    for entry in entries {
+        let more = match &entry.payload {
+            EntryPayload::Normal(command) => named_tuples(&command.body),
+            EntryPayload::Blank | EntryPayload::Membership(_) => Some(0),
+        };
+        tuples += more.unwrap_or(usize::MAX).min(INLINE_TUPLES + 1);
+        if tuples > INLINE_TUPLES {
+            return false;
+        }
+    }
+    true
+}
+
+/// How many tuples an entry contains, which are held in memory while it is applied. An entry that works on scanned
+/// tuples is a batch by itself.
+pub(crate) fn tuples_of(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => named_tuples(&command.body).unwrap_or(0),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+/// How many tuples a command names, if it works on no others; `None` if it works on scanned tuples.
+pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
+    match body {
+        CommandBody::WriteTuples(write) => {
+            let named = write.preconditions.iter().all(|condition| names_one(&condition.filter));
+            named.then(|| write.updates.len() + write.preconditions.len())
+        }
+        CommandBody::RemoveExpired(remove) => Some(remove.keys.len()),
+        // Each row with the relationships that it gave before, and those that it gives now.
+        CommandBody::Ingest(ingest) => Some(2 * ingest.changes.len()),
+        CommandBody::Modelled(change) => Some(change.tuples()),
+        CommandBody::Authored(authored) => named_tuples(&authored.change),
+        CommandBody::UndoTuples(undo) => Some(2 * undo.write.updates.len()),
+        CommandBody::AdmitNode(_)
+        | CommandBody::ChangeCounter(_)
+        | CommandBody::SetFloors(_)
+        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetHomeRegion { .. }
+        | CommandBody::CreateStore(_)
+        | CommandBody::DeleteStore(_)
+        | CommandBody::ChangePoints(_) => Some(0),
+        CommandBody::DeleteTuples(_)
+        | CommandBody::DeleteStep(_)
+        | CommandBody::JudgedChange(_)
+        | CommandBody::ChangeReleases(_)
+        | CommandBody::ChangeSource(_)
+        | CommandBody::WriteSchema(_)
+        | CommandBody::SetShadow(_)
+        | CommandBody::ChangeSuspensions(_)
+        | CommandBody::AdvanceWatermark { .. }
+        | CommandBody::RaiseLevel(_) => None,
+    }
+}
+
+/// Whether at most one tuple can match.
+fn names_one(filter: &TupleFilter) -> bool {
+    let resource = filter.resource_type.is_some() && filter.resource_id.is_some() && filter.relation.is_some();
+    resource
+        && filter.subject.as_ref().is_some_and(|subject| {
+            let any_relation = matches!(subject.relation, SubjectRelationFilter::Any);
+            subject.subject_id.is_some() && !any_relation
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::stream;
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_std::LeaderId;
+    use openraft::vote::RaftLeaderId;
+    use quorate_core::model::{
+        ObjectRef, Precondition, PreconditionKind, RelationName, Revision, StoreId, SubjectFilter, SubjectRef,
+        TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
+    };
+    use quorate_storage::store::{RocksStore, StoreOptions};
+
+    use super::*;
+    use crate::openraft_types::{Entry, LogId};
+    use crate::{
+        Command, CommandBody, DeleteTuples, FeatureLevel, NodeAddress, RaiseLevel, RemoveExpired, WriteSchema,
+        WriteTuples,
+    };
+
+    /// A node that comes back after a long import has very many entries to apply, each with thousands of tuples.
+    #[tokio::test]
+    async fn a_batch_ends_with_its_tuples() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(&dir.path().join("state"), StoreOptions::default()).unwrap();
+        let snapshots = SnapshotFolder::open(&dir.path().join("snapshots")).unwrap();
+        let mut machine = StateMachine::open(Arc::new(store), Arc::new(snapshots), SupportedLevels::OURS).unwrap();
+        let key = TupleKey {
+            resource: ObjectRef::new("document", "plan").unwrap(),
+            relation: RelationName::new("viewer").unwrap(),
+            subject: SubjectRef::new("user", "tom", "").unwrap(),
+        };
+        let entry = |index| {
+            let keys = vec![key.clone(); BATCH_TUPLES / 2];
+            let remove = RemoveExpired { store: StoreId::DEFAULT, until: TimestampMs(0), keys };
+            let body = Arc::new(CommandBody::RemoveExpired(remove));
+            let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };
+            let payload = EntryPayload::Normal(Command::new(1, TimestampMs(0), body));
+            Ok((Entry { log_id, payload }, None))
+        };
+        let (applied, mut before_each) = (machine.watch(), Vec::new());
+        let entries = stream::iter((1..=5).map(entry));
+        let entries = entries.inspect(|_| before_each.push(applied.borrow().revision.index()));
+        machine.apply(entries).await.unwrap();
+        assert_eq!(before_each, [0, 0, 2, 2, 4]);
+    }
+
+    fn entry(body: CommandBody) -> Entry {
+        let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index: 1 };
+        let command = Command::new(1, TimestampMs(0), Arc::new(body));
+        Entry { log_id, payload: EntryPayload::Normal(command) }
+    }
+
+    fn key() -> TupleKey {
+        TupleKey {
+            resource: ObjectRef::new("document", "plan").unwrap(),
+            relation: RelationName::new("viewer").unwrap(),
+            subject: SubjectRef::new("user", "tom", "").unwrap(),
+        }
+    }
+
+    fn write(count: usize, conditions: &[&TupleFilter]) -> CommandBody {
+        let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key()) };
+        let condition = |filter: &&TupleFilter| Precondition {
+            kind: PreconditionKind::MustNotMatch,
+            filter: TupleFilter::clone(filter),
+        };
+        CommandBody::WriteTuples(WriteTuples {
+            store: StoreId::DEFAULT,
+            schema_revision: Revision::new(1),
+            preconditions: conditions.iter().map(condition).collect(),
+            updates: vec![update; count],
+            metadata_json: String::new(),
+            request: None,
+        })
+    }
+
+    #[test]
+    fn only_what_names_its_few_tuples_is_brief() {
+        let TupleKey { resource, relation, subject } = key();
+        let named = SubjectFilter {
+            subject_type: subject.object.object_type,
+            subject_id: Some(subject.object.object_id),
+            relation: SubjectRelationFilter::Direct,
+        };
+        let one = TupleFilter {
+            resource_type: Some(resource.object_type),
+            resource_id: Some(resource.object_id),
+            relation: Some(relation),
+            subject: Some(named.clone()),
+            ..TupleFilter::default()
+        };
+        let subject = |subject: SubjectFilter| TupleFilter { subject: Some(subject), ..one.clone() };
+        let wide = [
+            TupleFilter { resource_id: None, ..one.clone() },
+            TupleFilter { relation: None, ..one.clone() },
+            TupleFilter { subject: None, ..one.clone() },
+            subject(SubjectFilter { subject_id: None, ..named.clone() }),
+            subject(SubjectFilter { relation: SubjectRelationFilter::Any, ..named }),
+        ];
+        let brief = |bodies: Vec<CommandBody>| {
+            let entries: Vec<Entry> = bodies.into_iter().map(entry).collect();
+            are_brief(entries.iter())
+        };
+        assert!(brief(vec![write(INLINE_TUPLES - 1, &[&one]), CommandBody::AdmitNode(NodeAddress::default())]));
+        assert!(!brief(vec![write(INLINE_TUPLES, &[&one])]) && !brief(vec![write(1, &[]); INLINE_TUPLES + 1]));
+        for filter in &wide {
+            assert!(!brief(vec![write(1, &[&one, filter])]), "{filter:?}");
+        }
+        let store = StoreId::DEFAULT;
+        for body in [
+            CommandBody::DeleteTuples(DeleteTuples {
+                store,
+                preconditions: vec![],
+                filter: one.clone(),
+                limit: 1,
+                allow_partial: true,
+                metadata_json: String::new(),
+                request: None,
+            }),
+            CommandBody::WriteSchema(WriteSchema {
+                store,
+                replaces: None,
+                orphan_guards: vec![],
+                judged_at: Revision::ZERO,
+                expired_by: TimestampMs(0),
+                text: String::new(),
+                request: None,
+            }),
+            CommandBody::AdvanceWatermark { oldest: Revision::new(1) },
+            CommandBody::RaiseLevel(RaiseLevel { to: FeatureLevel::EXPIRATION, members: [1].into() }),
+        ] {
+            assert!(!brief(vec![write(1, &[]), body.clone()]), "{body:?}");
+        }
+    }
+}

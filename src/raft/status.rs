@@ -1,0 +1,188 @@
+//! A replica's view of itself and of the cluster, in plain values.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::metrics::RaftMetrics;
+use openraft::{Instant as _, ServerState};
+use quorate_core::model::{Locality, Revision};
+use quorate_runtime::telemetry::{Warning, WarningKind};
+use quorate_storage::store::Footprint;
+
+use crate::apply::ClusterSettings;
+use crate::network::RoundTrips;
+use crate::openraft_types::TypeConfig;
+use crate::replica::Replica;
+use crate::state_machine::AppliedMark;
+use crate::{NodeAddress, SupportedLevels};
+
+/// The role of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Replicates and has no vote.
+    Learner,
+    /// Replicates and votes.
+    Follower,
+    /// Stands for election.
+    Candidate,
+    /// Leads.
+    Leader,
+    /// Has stopped.
+    Stopped,
+    /// Was removed from the cluster.
+    Removed,
+}
+
+/// A member of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its id.
+    pub node_id: u64,
+    /// Its addresses.
+    pub address: NodeAddress,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Its locality, as far as that is replicated.
+    pub locality: Locality,
+    /// The last log index known to be on it; only the leader knows.
+    pub matched: Option<u64>,
+    /// Its round-trip time from this node, if measured.
+    pub round_trip: Option<Duration>,
+}
+
+/// A replica's view of itself and the cluster at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicaStatus {
+    /// The cluster's lineage.
+    pub lineage: u64,
+    /// This node.
+    pub node_id: u64,
+    /// Its role.
+    pub role: Role,
+    /// The term it is in.
+    pub term: u64,
+    /// The leader that it follows.
+    pub leader: Option<u64>,
+    /// If it leads others: the time since it sent the last question that a majority of the voters has answered.
+    pub confirmed: Option<Duration>,
+    /// End of its log.
+    pub last_log: u64,
+    /// The last index that it knows to be committed.
+    pub committed: u64,
+    /// The last index it applied, and the hash chain there.
+    pub applied: AppliedMark,
+    /// The oldest revision that can still be read on it.
+    pub oldest: Revision,
+    /// The last index in its snapshot.
+    pub snapshot: u64,
+    /// The last index it purged.
+    pub purged: u64,
+    /// All members.
+    pub members: Vec<MemberStatus>,
+    /// Entries appended to its log since it started.
+    pub log_entries_appended: u64,
+    /// Fsyncs of its log since it started.
+    pub log_fsyncs: u64,
+    /// Bytes of its store.
+    pub store: Footprint,
+    /// The cluster's settings that it has applied.
+    pub settings: Arc<ClusterSettings>,
+    /// The feature levels that its program supports.
+    pub supported: SupportedLevels,
+    /// What an operator should look at.
+    pub warnings: Vec<Warning>,
+}
+
+impl ReplicaStatus {
+    /// Adds a warning if this node leads and has not heard from a majority within `lease`.
+    pub(crate) fn warn_of_silence(&mut self, lease: Duration) {
+        if let Some(silent) = self.confirmed.filter(|confirmed| *confirmed > lease) {
+            self.warnings.push(WarningKind::MajoritySilent.says(format!(
+                "node {} leads, but has not reached a majority of the voters for {:.1} s: writes and fully consistent \
+                 reads wait",
+                self.node_id,
+                silent.as_secs_f64()
+            )));
+        }
+    }
+
+    pub(crate) fn new(
+        lineage: u64,
+        removed: bool,
+        metrics: &RaftMetrics<TypeConfig>,
+        (oldest, applied, store): (Revision, AppliedMark, Footprint),
+        (settings, supported): (Arc<ClusterSettings>, SupportedLevels),
+        (round_trips, warnings): (RoundTrips, Vec<Warning>),
+        (log_entries_appended, log_fsyncs): (u64, u64),
+    ) -> Self {
+        let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
+        let membership = metrics.membership_config.membership();
+        let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
+        // The leader does not know the last index of a member that it has not heard from.
+        let matched = |id: &u64| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
+        let members = membership.nodes().map(|(id, address)| MemberStatus {
+            node_id: *id,
+            address: address.clone(),
+            voter: voters.contains(id),
+            locality: settings.localities.get(id).cloned().unwrap_or_default(),
+            matched: matched(id),
+            round_trip: round_trips.get(id).copied(),
+        });
+        let leads_others = metrics.state == ServerState::Leader && voters.len() > 1;
+        Self {
+            lineage,
+            node_id: metrics.id,
+            role: match metrics.state {
+                _ if removed => Role::Removed,
+                ServerState::Learner => Role::Learner,
+                ServerState::Follower => Role::Follower,
+                ServerState::Candidate => Role::Candidate,
+                ServerState::Leader => Role::Leader,
+                ServerState::Shutdown => Role::Stopped,
+            },
+            term: metrics.current_term,
+            leader: metrics.current_leader,
+            confirmed: metrics.last_quorum_acked.filter(|_| leads_others).map(|at| at.elapsed()),
+            last_log: metrics.last_log_index.unwrap_or(0),
+            committed: index(&metrics.cluster_committed).max(index(&metrics.local_committed)),
+            applied,
+            oldest,
+            snapshot: index(&metrics.snapshot),
+            purged: index(&metrics.purged),
+            members: members.collect(),
+            log_entries_appended,
+            log_fsyncs,
+            store,
+            supported,
+            settings,
+            warnings,
+        }
+    }
+}
+
+// The status reports of the members, for an overview of the cluster.
+//
+// A report is a message of the API layer; nothing here reads it.
+
+/// The answer of another member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberReport {
+    /// Its id.
+    pub node_id: u64,
+    /// Its report, or why there is none.
+    pub report: Result<Vec<u8>, String>,
+}
+
+impl Replica {
+    /// Asks all other members at once for their reports, for `patience` at most.
+    pub async fn ask_members(&self, patience: Duration) -> Vec<MemberReport> {
+        let me = self.node_id();
+        let others = self.status().members.into_iter().filter(|member| member.node_id != me);
+        let asked = others.map(|member| async move {
+            let said = self.peers().ask_status(&member.address.peer, member.node_id, patience).await;
+            MemberReport { node_id: member.node_id, report: said.map_err(|error| error.to_string()) }
+        });
+        join_all(asked).await
+    }
+}

@@ -1,0 +1,39 @@
+//! The configuration of a node: one documented struct per section, read from a TOML file, `QUORATE_*` variables and
+//! flags.
+//!
+//! A leaf: must not know how the rest of the node uses a value.
+
+mod audit;
+mod client;
+mod error;
+mod gateway;
+mod history;
+mod limits;
+mod listener_rules;
+mod memory;
+mod node;
+mod peer;
+mod raft;
+mod reads;
+mod section;
+mod telemetry;
+#[cfg(test)]
+mod tests;
+
+pub use audit::{AuditFile, AuditOverrides, AuditSection};
+pub use client::{ClientOverrides, ClientSection, parse_key};
+pub use error::ConfigError;
+use error::invalid;
+pub use gateway::{
+    ANY_ORIGIN, ConsoleOverrides, ConsoleSection, GatewayOverrides, GatewaySection, OptionalListen, parse_origin,
+};
+pub use history::{HistoryOverrides, HistorySection};
+pub use limits::{LimitsOverrides, LimitsSection};
+pub use memory::{CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection};
+pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, variable, without_empty_variables};
+pub use peer::{PeerOverrides, PeerSection};
+pub use raft::{RaftOverrides, RaftSection};
+pub use reads::{ReadsOverrides, ReadsSection};
+pub use telemetry::{
+    LogFormat, LogOverrides, LogSection, MetricsOverrides, MetricsSection, Ratio, TracesOverrides, TracesSection,
+};

@@ -1,0 +1,143 @@
+//! Deliberate bugs, which prove that the tests of the consistency contract can fail.
+//!
+//! They exist only in builds with the feature `mutants`, which an optimized build refuses; elsewhere `is_on` is
+//! constantly false. The variable `QUORATE_MUTANT` selects the bug of a process. Must not know what the bugs break.
+
+#[cfg(all(feature = "mutants", not(debug_assertions)))]
+compile_error!("the feature `mutants` builds bugs in on purpose: it is for tests, never for a release");
+
+/// A deliberate bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mutant {
+    /// A read with a zookie does not wait until the node has applied the zookie's index.
+    SkipWait,
+    /// Fully consistent reads, and zookies to store with content, use this node's applied index.
+    LocalToken,
+    /// Writes are acknowledged without an fsync of the log.
+    AckBeforeFsync,
+    /// A leader gives out read indexes without asking whether it still leads.
+    NoQuorum,
+    /// A watch that resumes after a token skips the next index.
+    WatchOffByOne,
+    /// Decisions are cached by question only: the key lacks the index that they were made at.
+    CacheWithoutIndex,
+    /// Each question of a bulk check is answered from a snapshot of its own.
+    MixedSnapshots,
+    /// The applied index is on disk before the data of that index.
+    IndexBeforeData,
+    /// Only the leader's process remembers which requests took effect.
+    DedupeInMemory,
+    /// Preconditions are checked when a write is proposed, but not again when it is applied.
+    JudgedAtPropose,
+    /// A check uses the schema that was used last, even if another is in force.
+    StaleSchema,
+    /// An installed snapshot lacks the remembered requests.
+    SnapshotWithoutKeys,
+    /// Expired relationships are removed at once, without a grace period.
+    RemoveEarly,
+    /// A removal deletes an expired relationship even if it was replaced since it was found.
+    RemoveReplaced,
+    /// Watchers are not notified of the removal of expired relationships.
+    RemoveUntold,
+    /// Watchers are notified twice of the removal of expired relationships.
+    RemoveToldTwice,
+    /// A check is answered from the default store, even if it names another.
+    ForeignStore,
+    /// During the rollout of a schema version, each client gets the version meant for the others.
+    WrongVersion,
+    /// The graph in memory misses some entries of the log.
+    GraphMissesEntry,
+    /// An older state of a source's row replaces a newer one.
+    OlderRowsWin,
+    /// The deletion of a source's row is forgotten at once.
+    DeletedRowsForgotten,
+    /// A relationship is deleted with the first of the rows that give it.
+    RowsShareNothing,
+    /// The read position of a source is stored before its rows.
+    PositionAlone,
+    /// The stream of a database finds tables by their names, and not by their numbers. Connectors look for it themselves.
+    TablesByName,
+    /// A lookup of subjects forgets the suspensions.
+    SuspendedAreListed,
+    /// A rule of the revocation barrier is off; [`Rule`](quorate_core::enforcement::SafetyRule) has the rules' names.
+    BarrierRule,
+}
+
+#[cfg(feature = "testing")]
+thread_local! {
+    /// The bug that a test has turned on for its thread.
+    static TRIED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+impl Mutant {
+    /// Whether this process has the bug.
+    #[cfg(not(any(feature = "mutants", feature = "testing")))]
+    #[must_use]
+    pub const fn is_on(self) -> bool {
+        false
+    }
+
+    /// Whether the test on this thread has the bug.
+    #[cfg(all(feature = "testing", not(feature = "mutants")))]
+    #[must_use]
+    pub fn is_on(self) -> bool {
+        TRIED.get() == Some(self)
+    }
+
+    /// Runs `test` with the bug on this thread.
+    #[cfg(feature = "testing")]
+    pub fn during<T>(self, test: impl FnOnce() -> T) -> T {
+        TRIED.set(Some(self));
+        let result = test();
+        TRIED.set(None);
+        result
+    }
+
+    /// Whether this process has the bug.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn is_on(self) -> bool {
+        static CHOSEN: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
+        #[cfg(feature = "testing")]
+        if TRIED.get() == Some(self) {
+            return true;
+        }
+        *CHOSEN.get_or_init(|| std::env::var("QUORATE_MUTANT").ok().map(|name| Self::of(&name))) == Some(self)
+    }
+
+    #[cfg(feature = "mutants")]
+    fn of(name: &str) -> Self {
+        match name {
+            "skip-wait" => Self::SkipWait,
+            "local-token" => Self::LocalToken,
+            "ack-before-fsync" => Self::AckBeforeFsync,
+            "no-quorum" => Self::NoQuorum,
+            "watch-off-by-one" => Self::WatchOffByOne,
+            "cache-without-index" => Self::CacheWithoutIndex,
+            "mixed-snapshots" => Self::MixedSnapshots,
+            "index-before-data" => Self::IndexBeforeData,
+            "dedupe-in-memory" => Self::DedupeInMemory,
+            "judged-at-propose" => Self::JudgedAtPropose,
+            "stale-schema" => Self::StaleSchema,
+            "snapshot-without-keys" => Self::SnapshotWithoutKeys,
+            "remove-early" => Self::RemoveEarly,
+            "remove-replaced" => Self::RemoveReplaced,
+            "remove-untold" => Self::RemoveUntold,
+            "remove-told-twice" => Self::RemoveToldTwice,
+            "foreign-store" => Self::ForeignStore,
+            "wrong-version" => Self::WrongVersion,
+            "graph-misses-entry" => Self::GraphMissesEntry,
+            "older-rows-win" => Self::OlderRowsWin,
+            "deleted-rows-forgotten" => Self::DeletedRowsForgotten,
+            "rows-share-nothing" => Self::RowsShareNothing,
+            "position-alone" => Self::PositionAlone,
+            "tables-by-name" => Self::TablesByName,
+            "suspended-are-listed" => Self::SuspendedAreListed,
+            name if quorate_core::enforcement::SafetyRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
+                Self::BarrierRule
+            }
+            // With an unknown bug, a test would pass for the wrong reason.
+            _ => panic!("QUORATE_MUTANT={name}: unknown mutant"),
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Facts about a call that only inner layers know, and that the edge reports: in metrics, traces and the audit log.
+//!
+//! Each call has one set of notes, which belongs to the task that serves it. Where nobody reads notes, in a simulation
+//! or in a task of the node's own, none are taken. A leaf: must not know which calls exist, nor who reads the notes.
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use quorate_audit::{AuditPolicy, Decisions};
+use quorate_core::model::StoreUlid;
+use serde_json::{Value, json};
+
+/// The maximum number of further lines of one change.
+const MAX_PARTS: usize = 2048;
+
+/// The notes about a call.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RequestAttributes {
+    /// The consistency in effect; `none` for a call that reads no state.
+    pub consistency: &'static str,
+    /// The name of the API key in the call.
+    pub key: Option<Arc<str>>,
+    /// The store that the call named, or that its key is bound to; `None` if neither names a store.
+    pub store: Option<StoreUlid>,
+    /// The log index that the call was answered from.
+    pub read_at: Option<u64>,
+    /// The log index of the call's first effect.
+    pub first_effect: Option<u64>,
+    /// The log index of the call's last effect. Most changes have only one effect.
+    pub effect: Option<u64>,
+    /// Whether the effect was that of an earlier call under the same idempotency key.
+    pub repetition: Option<bool>,
+    /// The request, if the call is recorded.
+    pub what: Option<Value>,
+    /// The answer, if the call is recorded.
+    pub answer: Option<Value>,
+    /// What a change did that does not fit into one line, each part with the index of its log entry.
+    pub parts: Vec<(u64, Value)>,
+    /// The decisions, if the call is a check and there is an audit log.
+    pub decisions: Option<Box<Decisions>>,
+    /// What may be recorded, if the call is.
+    recording: Option<Arc<AuditPolicy>>,
+}
+
+impl RequestAttributes {
+    /// The notes about a call of which nothing is known.
+    pub const NONE: Self = Self {
+        consistency: "none",
+        key: None,
+        store: None,
+        read_at: None,
+        first_effect: None,
+        effect: None,
+        repetition: None,
+        what: None,
+        answer: None,
+        parts: Vec::new(),
+        decisions: None,
+        recording: None,
+    };
+
+    /// The log index that the call took effect at, or else the one that it was answered from.
+    #[must_use]
+    pub fn index(&self) -> Option<u64> {
+        self.effect.or(self.read_at)
+    }
+}
+
+tokio::task_local! {
+    static NOTES: RefCell<RequestAttributes>;
+}
+
+/// Runs `call` with notes of its own. Returns its answer and the consistency noted meanwhile.
+pub fn with_notes<F: Future>(call: F) -> impl Future<Output = (F::Output, &'static str)> {
+    // No async blocks: each would take twice the room of `call`, and move it once more.
+    let noted = call.map(|answer| (answer, NOTES.with(|notes| notes.borrow().consistency)));
+    NOTES.scope(RefCell::new(RequestAttributes::NONE), noted)
+}
+
+/// Calls `read` with the notes so far about the call that this task serves; `None` if the task takes no notes.
+pub fn noted<T>(read: impl FnOnce(&RequestAttributes) -> T) -> Option<T> {
+    NOTES.try_with(|notes| read(&notes.borrow())).ok()
+}
+
+/// Starts to record the call: from now on its request and answer are noted, too.
+pub fn begin_record(policy: &Arc<AuditPolicy>) {
+    note(|notes| notes.recording = Some(Arc::clone(policy)));
+}
+
+/// What may be recorded about the call; `None` if it is not recorded.
+#[must_use]
+pub fn recording_policy() -> Option<Arc<AuditPolicy>> {
+    noted(|notes| notes.recording.clone()).flatten()
+}
+
+/// Starts to note the decisions of the call. Only they tell whether it is recorded.
+pub fn begin_decisions(decisions: Decisions) {
+    note(|notes| notes.decisions = Some(Box::new(decisions)));
+}
+
+/// Calls `visit` with the decisions of the call, if they are noted. It must take no other notes.
+pub fn with_decisions<T>(visit: impl FnOnce(&mut Decisions) -> T) -> Option<T> {
+    NOTES.try_with(|notes| notes.borrow_mut().decisions.as_deref_mut().map(visit)).ok().flatten()
+}
+
+/// Notes what the entry at `index` has changed, in parts that each fit into a line.
+pub fn note_parts(index: u64, parts: Vec<Value>) {
+    note(|notes| {
+        let room = (MAX_PARTS + 1).saturating_sub(notes.parts.len());
+        notes.parts.extend(parts.into_iter().take(room).map(|part| (index, part)));
+        if let Some((_, last)) = notes.parts.get_mut(MAX_PARTS) {
+            *last = json!({ "left_out": "the call changed more than its lines can hold" });
+        }
+    });
+}
+
+/// Takes the notes to record about the call. The request and the answer are moved out, not copied.
+#[must_use]
+pub fn to_record() -> RequestAttributes {
+    let taken = NOTES.try_with(|notes| {
+        let (what, answer, parts, decisions) = {
+            let mut notes = notes.borrow_mut();
+            (notes.what.take(), notes.answer.take(), std::mem::take(&mut notes.parts), notes.decisions.take())
+        };
+        RequestAttributes { what, answer, parts, decisions, ..notes.borrow().clone() }
+    });
+    taken.unwrap_or(RequestAttributes::NONE)
+}
+
+fn note(write: impl FnOnce(&mut RequestAttributes)) {
+    // An error means that nobody reads the notes.
+    let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
+}
+
+/// Notes the consistency in effect.
+pub fn note_consistency(name: &'static str) {
+    note(|notes| notes.consistency = name);
+}
+
+/// Notes the name of the API key in the call.
+pub fn note_key(name: &Arc<str>) {
+    note(|notes| notes.key = Some(Arc::clone(name)));
+}
+
+/// Notes the store that the call named, or that its key is bound to.
+pub fn note_store(store: StoreUlid) {
+    note(|notes| notes.store = Some(store));
+}
+
+/// Notes the revision that a read is answered from.
+pub fn note_view(index: u64) {
+    note(|notes| notes.read_at = Some(index));
+}
+
+/// Notes that a change took effect at `index`, now or, as a `repetition`, when it was sent before.
+pub fn note_effect(index: u64, repetition: bool) {
+    note(|notes| {
+        notes.first_effect.get_or_insert(index);
+        notes.effect = Some(index);
+        notes.repetition = Some(repetition);
+    });
+}
+
+fn is_recorded() -> bool {
+    noted(|notes| notes.recording.is_some()).unwrap_or(false)
+}
+
+/// Notes the request. Calls `what` only if the call is recorded.
+pub fn note_what(what: impl FnOnce() -> Value) {
+    if is_recorded() {
+        let what = what();
+        note(|notes| notes.what = Some(what));
+    }
+}
+
+/// Notes the answer. Calls `answer` only if the call is recorded.
+pub fn note_answer(answer: impl FnOnce() -> Value) {
+    if is_recorded() {
+        let answer = answer();
+        note(|notes| notes.answer = Some(answer));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_call_has_notes_of_its_own() {
+        note_consistency("lost");
+        assert_eq!(with_notes(async { 1 }).await, (1, "none"));
+        let change = async |name, index: u64| {
+            let call = async {
+                begin_record(&Arc::default());
+                note_consistency(name);
+                note_view(index - 1);
+                note_what(|| json!(index));
+                tokio::task::yield_now().await;
+                note_effect(index, false);
+                note_effect(index + 1, false);
+                assert_eq!(noted(RequestAttributes::index), Some(Some(index + 1)), "the effect counts");
+                to_record()
+            };
+            with_notes(call).await
+        };
+        let both = futures::join!(change("full", 1), change("exact", 5));
+        for ((notes, consistency), (name, index)) in [both.0, both.1].into_iter().zip([("full", 1), ("exact", 5)]) {
+            assert_eq!((consistency, notes.consistency), (name, name));
+            assert_eq!((notes.what, notes.read_at), (Some(json!(index)), Some(index - 1)));
+            assert_eq!((notes.first_effect, notes.effect), (Some(index), Some(index + 1)));
+        }
+        assert_eq!(noted(RequestAttributes::index), None, "nobody reads here");
+    }
+
+    #[tokio::test]
+    async fn what_is_not_recorded_is_not_put_into_words() {
+        let silent = async {
+            note_what(|| panic!("nobody records"));
+            note_answer(|| panic!("nobody records"));
+            to_record()
+        };
+        assert_eq!(with_notes(silent).await.0, RequestAttributes::NONE);
+        note_what(|| panic!("there is no call"));
+    }
+
+    /// If a client cancels a call, the recorder reads the notes while the call's future is dropped.
+    #[tokio::test]
+    async fn the_notes_are_there_until_a_call_that_was_given_up_is_gone() {
+        struct Last(Arc<parking_lot::Mutex<Option<RequestAttributes>>>);
+        impl Drop for Last {
+            fn drop(&mut self) {
+                *self.0.lock() = Some(to_record());
+            }
+        }
+        let read = Arc::default();
+        let last = Last(Arc::clone(&read));
+        let mut call = Box::pin(with_notes(async move {
+            let _last = last;
+            note_effect(7, true);
+            std::future::pending::<()>().await;
+        }));
+        assert!(futures::poll!(&mut call).is_pending());
+        drop(call);
+        assert_eq!(read.lock().as_ref().and_then(RequestAttributes::index), Some(7));
+    }
+}

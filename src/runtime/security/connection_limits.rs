@@ -1,0 +1,407 @@
+//! Admission of connections to a listener, and the choice of which to close when there is no room for one more.
+//!
+//! A connection is a *stranger* until its client has authenticated. Invariants: the count never exceeds the limits; an
+//! authenticated connection keeps its place until it ends; of the strangers, the oldest is closed first. So a client
+//! that opens connections without authenticating must keep opening new ones, and cannot keep out clients that
+//! authenticate soon. Must not know how clients authenticate.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+
+use crate::log_warn;
+use crate::telemetry::{ConnectionEndLabels, ConnectionLabels, METRICS};
+
+/// The minimum time between two log messages about missing room.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum number of connections of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionLimits {
+    /// All connections.
+    pub most: usize,
+    /// Connections from one address, or from one IPv6 network with a 64-bit prefix; `None` for no limit.
+    pub most_from_one: Option<usize>,
+}
+
+/// Why the node ended or refused a connection; the label of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CloseReason {
+    /// Refused: authenticated connections take all places.
+    Full,
+    /// Refused: authenticated connections take all places of this address.
+    AddressFull,
+    /// A stranger, closed to make room for a new connection.
+    GaveWay,
+    /// It sent no request in time.
+    Silent,
+    /// It did not read the sent data for too long.
+    Stalled,
+    /// A stranger with too many open calls.
+    Greedy,
+}
+
+impl CloseReason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::AddressFull => "address_full",
+            Self::GaveWay => "gave_way",
+            Self::Silent => "silent",
+            Self::Stalled => "stalled",
+            Self::Greedy => "greedy",
+        }
+    }
+}
+
+/// The connections of one listener.
+#[derive(Debug)]
+pub(super) struct Admission {
+    listener: &'static str,
+    limits: ConnectionLimits,
+    table: Mutex<ConnectionTable>,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionTable {
+    next: u64,
+    open: usize,
+    /// Ordered by age.
+    strangers: BTreeMap<u64, Arc<ConnectionEntry>>,
+    by_address: HashMap<IpAddr, AddressEntry>,
+    /// The time of the last log message about missing room.
+    warned_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct AddressEntry {
+    open: usize,
+    strangers: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct ConnectionEntry {
+    number: u64,
+    from: SocketAddr,
+    admission: Arc<Admission>,
+    /// Changed only under the lock of the table.
+    is_counted: AtomicBool,
+    asked: AtomicBool,
+    proved: AtomicBool,
+    ended: AtomicBool,
+    /// The waker of the only task that reads from and writes to the connection.
+    waker: AtomicWaker,
+    calls: AtomicUsize,
+}
+
+impl Admission {
+    pub(super) fn new(listener: &'static str, limits: ConnectionLimits) -> Arc<Self> {
+        Arc::new(Self { listener, limits, table: Mutex::default() })
+    }
+
+    /// Reserves a place for a connection from this address, if necessary by closing a stranger. `None` if there is
+    /// neither a place nor a stranger.
+    pub(super) fn admit(self: &Arc<Self>, from: SocketAddr) -> Option<ConnectionSlot> {
+        let network = network(from.ip());
+        let mut table = self.table.lock();
+        if let Some(most) = self.limits.most_from_one
+            && let Some(address) = table.by_address.get(&network)
+            && address.open >= most
+        {
+            let oldest = address.strangers.first().copied();
+            if !self.give_way(&mut table, oldest) {
+                self.refuse(&mut table, CloseReason::AddressFull, from);
+                return None;
+            }
+        }
+        if table.open >= self.limits.most {
+            let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
+            if !self.give_way(&mut table, oldest) {
+                self.refuse(&mut table, CloseReason::Full, from);
+                return None;
+            }
+        }
+        let number = table.next;
+        table.next += 1;
+        table.open += 1;
+        let ticket = Arc::new(ConnectionEntry {
+            number,
+            from,
+            admission: Arc::clone(self),
+            is_counted: AtomicBool::new(true),
+            asked: AtomicBool::default(),
+            proved: AtomicBool::default(),
+            ended: AtomicBool::default(),
+            waker: AtomicWaker::new(),
+            calls: AtomicUsize::default(),
+        });
+        let address = table.by_address.entry(network).or_default();
+        address.open += 1;
+        address.strangers.insert(number);
+        table.strangers.insert(number, Arc::clone(&ticket));
+        METRICS.connections.get_or_create(&ConnectionLabels { listener: self.listener }).inc();
+        Some(ConnectionSlot(ConnectionHandle(ticket)))
+    }
+
+    /// Closes the oldest stranger, because the system has no room for one more connection.
+    pub(super) fn make_room(&self) {
+        let mut table = self.table.lock();
+        let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
+        self.give_way(&mut table, oldest);
+    }
+
+    fn give_way(&self, table: &mut ConnectionTable, number: Option<u64>) -> bool {
+        let Some(ticket) = number.and_then(|number| table.strangers.get(&number)).cloned() else { return false };
+        if table.may_tell() {
+            log_warn!(
+                listener = self.listener,
+                most = self.limits.most,
+                "there is no room for more connections; the oldest ones without a valid key are closed to accept new \
+                 ones"
+            );
+        }
+        ticket.uncount(table);
+        ticket.end(CloseReason::GaveWay);
+        true
+    }
+
+    fn refuse(&self, table: &mut ConnectionTable, why: CloseReason, from: SocketAddr) {
+        if table.may_tell() {
+            let (listener, limits) = (self.listener, self.limits);
+            log_warn!(listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
+        }
+        self.count(why);
+    }
+
+    fn count(&self, why: CloseReason) {
+        let labels = ConnectionEndLabels { listener: self.listener, reason: why.name() };
+        METRICS.connections_ended.get_or_create(&labels).inc();
+    }
+}
+
+impl ConnectionTable {
+    fn may_tell(&mut self) -> bool {
+        let now = Instant::now();
+        let may = self.warned_at.is_none_or(|warned_at| now.duration_since(warned_at) >= WARNING_INTERVAL);
+        if may {
+            self.warned_at = Some(now);
+        }
+        may
+    }
+}
+
+impl ConnectionEntry {
+    /// Releases the connection's place, only once.
+    fn uncount(&self, table: &mut ConnectionTable) {
+        if !self.is_counted.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        table.open -= 1;
+        table.strangers.remove(&self.number);
+        let network = network(self.from.ip());
+        if let Some(address) = table.by_address.get_mut(&network) {
+            address.open -= 1;
+            address.strangers.remove(&self.number);
+            if address.open == 0 {
+                table.by_address.remove(&network);
+            }
+        }
+        METRICS.connections.get_or_create(&ConnectionLabels { listener: self.admission.listener }).dec();
+    }
+
+    fn end(&self, why: CloseReason) {
+        if !self.ended.swap(true, Ordering::AcqRel) {
+            self.admission.count(why);
+            self.waker.wake();
+        }
+    }
+}
+
+/// A connection's handle at its listener. Requests carry it in their extensions.
+#[derive(Debug, Clone)]
+pub struct ConnectionHandle(Arc<ConnectionEntry>);
+
+impl ConnectionHandle {
+    /// The address that the connection comes from.
+    #[must_use]
+    pub fn from(&self) -> SocketAddr {
+        self.0.from
+    }
+
+    /// Notes that a request arrived.
+    pub fn asked(&self) {
+        self.0.asked.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that the client has authenticated. From now on the connection is not closed to make room for others.
+    pub fn prove(&self) {
+        if self.0.proved.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let mut table = self.0.admission.table.lock();
+        table.strangers.remove(&self.0.number);
+        if let Some(address) = table.by_address.get_mut(&network(self.0.from.ip())) {
+            address.strangers.remove(&self.0.number);
+        }
+    }
+
+    /// Whether the client has authenticated.
+    #[must_use]
+    pub fn is_proved(&self) -> bool {
+        self.0.proved.load(Ordering::Relaxed)
+    }
+
+    /// Counts one more call of a stranger, until the returned value is dropped. Ends the connection if it has more than
+    /// `most`.
+    pub fn open_call(&self, most: usize) -> UnauthenticatedCall {
+        if self.0.calls.fetch_add(1, Ordering::Relaxed) >= most {
+            self.end(CloseReason::Greedy);
+        }
+        UnauthenticatedCall(Arc::clone(&self.0))
+    }
+
+    pub(super) fn has_asked(&self) -> bool {
+        self.0.asked.load(Ordering::Relaxed)
+    }
+
+    /// Ends the connection: its reads and writes then fail.
+    pub(super) fn end(&self, why: CloseReason) {
+        self.0.end(why);
+    }
+
+    /// Ready when the connection must end.
+    pub(super) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.0.waker.register(context.waker());
+        if self.0.ended.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// An open call of a stranger.
+#[derive(Debug)]
+pub struct UnauthenticatedCall(Arc<ConnectionEntry>);
+
+impl Drop for UnauthenticatedCall {
+    fn drop(&mut self) {
+        self.0.calls.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The place of a connection, released on drop.
+#[derive(Debug)]
+pub(super) struct ConnectionSlot(ConnectionHandle);
+
+impl ConnectionSlot {
+    pub(super) fn handle(&self) -> &ConnectionHandle {
+        &self.0
+    }
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        let ticket = &self.0.0;
+        ticket.uncount(&mut ticket.admission.table.lock());
+    }
+}
+
+/// The network that counts as one address: a client with an IPv6 address has at least 64 bits of them.
+fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+        v4 => v4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn from(address: &str) -> SocketAddr {
+        SocketAddr::new(address.parse().expect("an address"), 1)
+    }
+
+    fn has_ended(place: &ConnectionSlot) -> bool {
+        place.handle().poll_ended(&mut Context::from_waker(futures::task::noop_waker_ref())).is_ready()
+    }
+
+    #[test]
+    fn strangers_give_way_by_age_and_the_proved_stay() {
+        let admission = Admission::new("test", ConnectionLimits { most: 3, most_from_one: None });
+        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        places[0].handle().prove();
+        let new = admission.admit(from("10.0.0.1")).expect("a stranger gives way");
+        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+        places[2].handle().prove();
+        new.handle().prove();
+        assert!(admission.admit(from("10.0.0.1")).is_none(), "nobody gives way");
+        // A closed connection is not subtracted twice, and a dropped one makes room.
+        drop(places);
+        assert_eq!(admission.table.lock().open, 1);
+        let again: Vec<ConnectionSlot> = (0..2).map(|_| admission.admit(from("10.0.0.2")).expect("room")).collect();
+        assert!(again.iter().all(|place| !has_ended(place)));
+        drop((again, new));
+        let table = admission.table.lock();
+        assert!(table.open == 0 && table.strangers.is_empty() && table.by_address.is_empty(), "{table:?}");
+    }
+
+    #[test]
+    fn one_address_has_its_share_only() {
+        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(2) });
+        let theirs: Vec<ConnectionSlot> =
+            ["2001:db8::1", "2001:db8::2:1"].map(|a| admission.admit(from(a)).expect("room")).into();
+        let other = admission.admit(from("::ffff:10.0.0.1")).expect("another address");
+        let third = admission.admit(from("2001:db8::3")).expect("in place of the first");
+        assert!(has_ended(&theirs[0]) && !has_ended(&theirs[1]) && !has_ended(&other));
+        theirs[1].handle().prove();
+        third.handle().prove();
+        assert!(admission.admit(from("2001:db8::4")).is_none());
+        assert!(admission.admit(from("10.0.0.1")).is_some());
+    }
+
+    #[test]
+    fn a_stranger_with_too_many_calls_is_ended() {
+        let admission = Admission::new("test", ConnectionLimits { most: 1, most_from_one: None });
+        let place = admission.admit(from("10.0.0.1")).expect("room");
+        let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| place.handle().open_call(2)).collect();
+        drop(calls);
+        let _two = [place.handle().open_call(2), place.handle().open_call(2)];
+        assert!(!has_ended(&place));
+        let _third = place.handle().open_call(2);
+        assert!(has_ended(&place));
+    }
+
+    #[test]
+    fn of_one_address_the_strangers_give_way_by_age_and_not_the_proved() {
+        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(3) });
+        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        places[0].handle().prove();
+        let _fourth = admission.admit(from("10.0.0.1")).expect("in place of the oldest stranger");
+        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(admission.table.lock().open, 3);
+    }
+
+    #[test]
+    fn an_address_of_ipv4_is_itself_however_it_is_written() {
+        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(1) });
+        let first = admission.admit(from("::ffff:10.0.0.1")).expect("room");
+        let other = admission.admit(from("::ffff:10.0.0.2")).expect("another address");
+        assert!(!has_ended(&first));
+        let again = admission.admit(from("10.0.0.1")).expect("in place of the first");
+        assert_eq!([&first, &other, &again].map(has_ended), [true, false, false]);
+    }
+
+    #[test]
+    fn where_the_system_has_no_room_the_oldest_stranger_goes() {
+        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: None });
+        admission.make_room();
+        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        places[0].handle().prove();
+        admission.make_room();
+        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+    }
+}

@@ -1,0 +1,98 @@
+//! What an entry of the key file limits one scope to, and the rights that follow from it.
+//!
+//! ```toml
+//! [key.only.write]
+//! types = ["document"]           # of resources; each of the three may be left out
+//! stores = ["acme"]
+//! calls = ["WriteRelationships"]
+//! ```
+//!
+//! Builds that do not know `only` refuse the whole file, so they never give such a key more than it should have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::model::{KeyBinding, StoreRef, TypeName};
+use serde::{Deserialize, Serialize};
+
+use super::{KeyHolder, PointQuota, Scope};
+
+/// The maximum length of each list. Each call searches them.
+const LONGEST_LIST: usize = 100;
+const LONGEST_CALL: usize = 128;
+
+/// The limits of one scope of a key. A list that is not set admits all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScopeLimits {
+    /// The types of resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub types: Option<Vec<TypeName>>,
+    /// The stores, among those of the whole key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stores: Option<Vec<StoreRef>>,
+    /// The calls, by name: `CheckPermission`, or `openfga.v1.OpenFGAService/Check`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls: Option<Vec<String>>,
+}
+
+/// Checks the limits in the entry `name`, which has these scopes and stores.
+pub(super) fn check(
+    name: &str,
+    only: &BTreeMap<Scope, ScopeLimits>,
+    scopes: &[Scope],
+    of_key: Option<&[StoreRef]>,
+) -> Result<(), String> {
+    for (scope, ScopeLimits { types, stores, calls }) in only {
+        if !scopes.contains(scope) {
+            return Err(format!("limits the scope {scope} of {name}, which lacks that scope"));
+        }
+        let lengths = [
+            ("types", types.as_ref().map(Vec::len)),
+            ("stores", stores.as_ref().map(Vec::len)),
+            ("calls", calls.as_ref().map(Vec::len)),
+        ];
+        if lengths.iter().all(|(_, length)| length.is_none()) {
+            return Err(format!(
+                "limits the scope {scope} of {name} to nothing in particular; name types, stores or calls"
+            ));
+        }
+        for (list, length) in lengths {
+            if let Some(length) = length.filter(|length| !(1..=LONGEST_LIST).contains(length)) {
+                return Err(format!(
+                    "limits the scope {scope} of {name} to {length} {list}; name 1 to {LONGEST_LIST}, or leave `{list}` \
+                     out for all of them"
+                ));
+            }
+        }
+        if let Some(other) = stores.iter().flatten().find(|store| of_key.is_some_and(|all| !all.contains(store))) {
+            return Err(format!(
+                "gives the scope {scope} of {name} the store {other}, which is not among its `stores`"
+            ));
+        }
+        let is_name = |call: &String| {
+            let is_fitting = |byte: u8| byte.is_ascii_alphanumeric() || b"./".contains(&byte);
+            (1..=LONGEST_CALL).contains(&call.len()) && call.bytes().all(is_fitting)
+        };
+        if !calls.iter().flatten().all(is_name) {
+            return Err(format!("gives the scope {scope} of {name} a call that is no name like CheckPermission"));
+        }
+    }
+    Ok(())
+}
+
+/// The holder in a scope that has these limits.
+pub(super) fn limited(holder: &KeyHolder, scope: Scope, limits: ScopeLimits) -> KeyHolder {
+    let (ScopeLimits { types, stores, calls }, mut points) = (limits, Arc::clone(&holder.points));
+    if let (Scope::Edge, Some(types)) = (scope, &types) {
+        let is_in_both = |one: &&TypeName| points.types.as_ref().is_none_or(|earlier| earlier.contains(one));
+        let types = Some(types.iter().filter(is_in_both).cloned().collect());
+        points = Arc::new(PointQuota { types, most: points.most });
+    }
+    KeyHolder {
+        stores: stores.map(Arc::from).or_else(|| holder.stores.clone()),
+        binding: KeyBinding::new(&holder.who(), &scope.to_string(), types, calls),
+        points,
+        ..holder.clone()
+    }
+}

@@ -1,0 +1,27 @@
+//! Telemetry for the operator: log lines, metrics, traces, warnings, and the last hour.
+//!
+//! A leaf: must not know the logged and counted operations.
+
+mod last_hour;
+mod log_fields;
+mod log_queue;
+pub mod log_target;
+mod logging;
+mod metrics;
+mod process;
+mod traces;
+mod warnings;
+
+pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency};
+pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
+pub use metrics::ShadowDifferences;
+pub use metrics::StoreCalls;
+pub use metrics::{
+    CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, IngestLabels,
+    IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels, PointMetrics,
+    PositionLabels, RefusalLabels, RoleLabels, ShadowLabels, SourceMetrics, seconds,
+};
+pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};
+pub use warnings::{Warning, WarningKind};
+
+pub use crate::part_of_trace;

@@ -1,0 +1,298 @@
+//! Administration as a use case: what a node offers its operator. The node implements it; the APIs convert to and from
+//! these types.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use quorate_core::model::{Error, Locality, PlaceName, Revision};
+use quorate_runtime::telemetry::{Sample, Warning};
+
+use crate::{FeatureLevel, Footprint, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress, SourceSummary};
+
+/// A cluster was formed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClusterFormed {
+    /// Its lineage.
+    pub lineage: u64,
+    /// The id of its first member.
+    pub node_id: u64,
+}
+
+/// The stage of a join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JoinStage {
+    /// The cluster gave this node an id.
+    Admitted,
+    /// This node is a learner and receives the log or a snapshot.
+    CatchingUp,
+    /// This node is a voter; the join is over.
+    Voter,
+    /// This node has caught up and stays a learner; the join is over.
+    Learner,
+}
+
+/// What a node joins as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JoinAs {
+    /// It gets a vote once it has caught up.
+    Voter,
+    /// It has everything, serves every read, and has no vote.
+    Learner,
+}
+
+/// One report on a join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JoinProgress {
+    /// The stage.
+    pub stage: JoinStage,
+    /// This node's id.
+    pub node_id: u64,
+    /// The revision that this node has applied.
+    pub applied: Revision,
+    /// The revision that the leader had committed when last heard.
+    pub target: Revision,
+    /// The leader, which sends the log; `None` before it was heard.
+    pub leader_id: Option<u64>,
+    /// The received part of a snapshot, if one is sent instead of the log.
+    pub snapshot: Option<SnapshotProgress>,
+}
+
+/// The state of a node in its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeState {
+    /// Not a member of any cluster.
+    Waiting,
+    /// Receives the log and does not vote.
+    Learner,
+    /// Votes and follows.
+    Follower,
+    /// Asks for votes.
+    Candidate,
+    /// Leads.
+    Leader,
+    /// Stopped by a fault.
+    Faulted,
+    /// Removed from the cluster.
+    Removed,
+}
+
+/// One member of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its id.
+    pub node_id: u64,
+    /// `host:port` of its public API.
+    pub client_address: String,
+    /// `host:port` for the other nodes.
+    pub peer_address: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Its region and zone, as far as they are replicated.
+    pub locality: Locality,
+    /// The last log index known to be on it; only the leader knows.
+    pub matched: Option<Revision>,
+    /// How long it takes to answer this node, if measured.
+    pub round_trip: Option<Duration>,
+}
+
+/// What a node knows of itself and its cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ClusterStatus {
+    /// Its state.
+    pub state: NodeState,
+    /// Its id; 0 while it has none.
+    pub node_id: u64,
+    /// The cluster's lineage; `None` while it has none.
+    pub lineage: Option<u64>,
+    /// The Raft term.
+    pub term: u64,
+    /// The leader, if one is known.
+    pub leader_id: Option<u64>,
+    /// The end of its log.
+    pub last_log: Revision,
+    /// The last index that is committed.
+    pub committed: Revision,
+    /// The last index that is applied.
+    pub applied: Revision,
+    /// The oldest revision that can still be read on it.
+    pub oldest: Revision,
+    /// The last index in the latest snapshot.
+    pub snapshot: Revision,
+    /// The last index that was removed from the log.
+    pub purged: Revision,
+    /// The hash chain over all applied entries, in hexadecimal.
+    pub state_hash: String,
+    /// All members, by id.
+    pub members: Vec<MemberStatus>,
+    /// Entries appended to the log since the node started.
+    pub log_entries_appended: u64,
+    /// Fsyncs done for them.
+    pub log_fsyncs: u64,
+    /// The maximum possible age of this node's state; `None` if it was never confirmed.
+    pub state_age: Option<Duration>,
+    /// Its work since it started.
+    pub work: Work,
+    /// Bytes of its store.
+    pub store: Footprint,
+    /// The feature level that it has applied; `None` while it belongs to no cluster.
+    pub feature_level: Option<FeatureLevel>,
+    /// The highest feature level that its program supports.
+    pub highest_level: FeatureLevel,
+    /// The home region, as far as it has applied.
+    pub home_region: Option<PlaceName>,
+    /// On a leader: the age of its latest request that a majority of the voters has answered.
+    pub confirmed: Option<Duration>,
+    /// What an operator should look at.
+    pub warnings: Vec<Warning>,
+    /// Its last hour, oldest first.
+    pub last_hour: Vec<Sample>,
+}
+
+impl ClusterStatus {
+    /// The status of a node in no cluster, with its `work`, and a program that supports levels up to `highest_level`.
+    #[must_use]
+    pub fn waiting(work: Work, highest_level: FeatureLevel) -> Self {
+        Self {
+            state: NodeState::Waiting,
+            node_id: 0,
+            lineage: None,
+            term: 0,
+            leader_id: None,
+            last_log: Revision::ZERO,
+            committed: Revision::ZERO,
+            applied: Revision::ZERO,
+            oldest: Revision::ZERO,
+            snapshot: Revision::ZERO,
+            purged: Revision::ZERO,
+            state_hash: String::new(),
+            members: Vec::new(),
+            log_entries_appended: 0,
+            log_fsyncs: 0,
+            state_age: None,
+            work,
+            store: Footprint::default(),
+            feature_level: None,
+            highest_level,
+            home_region: None,
+            confirmed: None,
+            warnings: Vec::new(),
+            last_hour: Vec::new(),
+        }
+    }
+}
+
+/// The work of a node since it started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Work {
+    /// Checks answered. Each item of a bulk check counts.
+    pub checks: u64,
+    /// Changes by its clients that the log accepted.
+    pub writes: u64,
+    /// Times that the leader, as this node sees it, changed or was lost.
+    pub leader_changes: u64,
+}
+
+/// A snapshot was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotTaken {
+    /// The last index in the snapshot.
+    pub snapshot: Revision,
+    /// The last index that was removed from the log.
+    pub purged: Revision,
+}
+
+/// The id of a node, and its progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodePosition {
+    /// Its id.
+    pub node_id: u64,
+    /// The last log index that it has applied.
+    pub applied: Revision,
+}
+
+/// What a node offers its operator.
+pub trait ClusterAdmin: Send + Sync {
+    /// Makes this waiting node the first member of a new cluster.
+    fn init(&self) -> BoxFuture<'_, Result<ClusterFormed, Error>>;
+
+    /// Makes this waiting node join the cluster of the first of `peers` that answers. The stream ends after
+    /// [`JoinStage::Voter`] or [`JoinStage::Learner`], or the first error. Calling it again continues an interrupted
+    /// join, and makes a learner a voter if `join_as` asks for that.
+    fn join(
+        &self,
+        peers: Vec<String>,
+        join_as: JoinAs,
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<JoinProgress, Error>>, Error>>;
+
+    /// What this node knows, without asking another.
+    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>>;
+
+    /// The sources of relationships in all stores, as far as this node knows.
+    fn source_summary(&self) -> SourceSummary {
+        SourceSummary::default()
+    }
+
+    /// Asks each other member for its status, for at most `patience`. The reports are messages of the API.
+    fn ask_members(&self, patience: Duration) -> BoxFuture<'_, Vec<MemberReport>>;
+
+    /// The id and progress of this node, for every response; `None` while it is not a member. Must cost nothing.
+    fn position(&self) -> Option<NodePosition>;
+
+    /// Has the leader make this change to the members. Does nothing if it is already in effect.
+    fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<MemberChangeResult, Error>>;
+
+    /// Sets the home region, `None` for anywhere, and returns whether that changed anything.
+    fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>>;
+
+    /// Streams this node's whole state, except files whose hash is in `have`.
+    fn backup(&self, have: HashSet<[u8; 32]>) -> BoxFuture<'_, Result<BackupStream, Error>>;
+
+    /// Writes a snapshot and removes the log that it covers.
+    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>>;
+}
+
+// Backups as a use case: what a node provides of its state.
+
+/// A file of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupFile {
+    /// Its name, without any folder.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+    /// Its BLAKE3 hash.
+    pub blake3: [u8; 32],
+}
+
+/// The content of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupManifest {
+    /// The lineage of the cluster.
+    pub lineage: u64,
+    /// The node that made the backup.
+    pub node_id: u64,
+    /// The index of the state.
+    pub revision: Revision,
+    /// The term of the entry at this index.
+    pub term: u64,
+    /// The oldest revision that can be read in it.
+    pub oldest: Revision,
+    /// The hash chain at the index, in hexadecimal.
+    pub state_hash: String,
+    /// The files, sorted by name.
+    pub files: Vec<BackupFile>,
+}
+
+/// A backup that is streamed to the client. Dropping it cancels the backup.
+pub struct BackupStream {
+    /// The content of the backup.
+    pub manifest: BackupManifest,
+    /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
+    pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
+}

@@ -1,0 +1,51 @@
+//! Notes the decisions of checks for the audit log, with the paths that allowed those of chosen types.
+//!
+//! A path comes from the state that the decision came from. It never changes an answer: if it cannot be found in time,
+//! the line says so.
+
+use quorate_audit::PATH_ROOM;
+use quorate_core::engine::{Budget, CancelToken, CheckItem};
+use quorate_core::model::{Decision, Error};
+use quorate_runtime::request_attributes::with_decisions;
+
+use crate::check::EvaluationContext;
+use crate::read_context::ReadContext;
+use crate::{Call, ItemAnswer, Services};
+
+/// An allowed question whose line needs a path, and its place among the decisions of the call.
+pub(crate) type Unexplained = (usize, CheckItem);
+
+/// Notes decisions, if the call is recorded; `None` stands for an error. Returns those that need a path.
+pub(crate) fn note<'a>(decided: impl IntoIterator<Item = (&'a CheckItem, Option<&'a Decision>)>) -> Vec<Unexplained> {
+    let noted = with_decisions(|decisions| {
+        let unexplained = |(item, decision): (&CheckItem, _)| Some((decisions.add(item, decision)?, item.clone()));
+        decided.into_iter().filter_map(unexplained).collect()
+    });
+    noted.unwrap_or_default()
+}
+
+/// The same for the answers to many questions.
+pub(crate) fn note_all(items: &[CheckItem], answers: &[Result<ItemAnswer, Error>]) -> Vec<Unexplained> {
+    note(items.iter().zip(answers.iter().map(|answer| answer.as_ref().ok().map(|answer| &answer.decision))))
+}
+
+impl Services {
+    /// Finds and notes the paths of these questions, which were decided on `basis`.
+    pub(crate) async fn note_paths(&self, call: Call, basis: &ReadContext, questions: Vec<Unexplained>) {
+        if questions.is_empty() {
+            return;
+        }
+        let part = EvaluationContext(basis.clone());
+        let explain = move |waiter: &CancelToken| {
+            let budget = Budget::on_behalf_of(waiter.clone());
+            let explained = |(place, item): &Unexplained| {
+                let ready = part.ready(part.version(item)).ok()?;
+                Some((*place, part.explained(&ready, item, PATH_ROOM, &budget).ok()?.explained?))
+            };
+            Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
+        };
+        // Boxed, because the future of every check has room for all that is not.
+        let found = Box::pin(self.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();
+        with_decisions(|decisions| found.iter().for_each(|(place, it)| decisions.explain(*place, &it.explanation)));
+    }
+}

@@ -1,0 +1,554 @@
+//! The messages to an enforcement point: the relationships that its questions need at one state, then every change to
+//! them, in the order of the log.
+//!
+//! Invariants: the messages are complete. A `Loaded`, `Changes` or `Progress` at an index says that nothing up to it is
+//! missing; and if a schema change needs relationships that were not sent, all of them are sent again. A change that
+//! affects a point's answers is noted in its account before the entry counts as read, since writes only wait for the
+//! point because of such changes.
+//!
+//! A point of an earlier build skips messages about suspensions, and would let the suspended in. While anybody is
+//! suspended, it is sent the floor `fully_consistent` for every type instead: it asks a node then, or has no answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
+use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
+use quorate_core::enforcement::DeliveryState;
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{
+    EnforcementModes, Error, ErrorCode, Floor, Floors, Revision, SuspensionUpdate, TupleUpdate, TypeName,
+};
+use quorate_core::schema::Question;
+use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
+use quorate_runtime::clock::monotonic;
+use quorate_storage::store::ChangeRecord;
+use tokio::sync::{mpsc, watch};
+use tokio::time::MissedTickBehavior;
+
+use super::messages::{Follow, FollowedSchema, PointEvent, PointMessage};
+use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
+use super::session::{PointSession, stopping};
+use crate::read_context::ReadContext;
+use crate::stores::deleted;
+use crate::stream_sender::{StreamError, StreamSender};
+use crate::{Call, Services};
+
+/// Messages that wait for the reader.
+const MESSAGES_AHEAD: usize = 16;
+/// Transactions read from the changelog at once.
+pub(super) const TRANSACTIONS_AT_ONCE: usize = 128;
+/// Interval of progress messages to a point while no write waits for it.
+const PROGRESS: Duration = Duration::from_secs(1);
+
+/// The messages to a point. Ends with an error, or when either side disconnects.
+pub type PointStream = mpsc::Receiver<Result<PointEvent, Error>>;
+
+impl Services {
+    /// Begins to send an enforcement point what it needs, and to process its messages.
+    pub async fn follow(
+        self: &Arc<Self>,
+        call: Call,
+        follow: Follow,
+        words: BoxStream<'static, Result<PointMessage, Error>>,
+    ) -> Result<PointStream, Error> {
+        follow.bounds.check(&follow.questions)?;
+        let (held, questions) = (self.held(call, &follow).await?, follow.questions.clone());
+        let continues = held.is_some();
+        let basis = match held {
+            Some(basis) => basis,
+            None => self.basis(call, Requirement::FullyConsistent).await?,
+        };
+        let begun = basis.clone();
+        // The questions of a point that continues were valid when it began.
+        let first = self.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
+        let RelationScope { relations, judges, schema } = first;
+        let terms = self.stream_terms(call, "start a new stream from the last confirmed state");
+        let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+        let (wanted, connected) = (watch::Sender::new(Revision::ZERO), watch::Sender::new(None));
+        let at = basis.view.revision();
+        let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
+        let mut follower = PointFeed {
+            services: Arc::clone(self),
+            call,
+            questions: follow.questions.clone(),
+            at,
+            held: relations,
+            judges,
+            account: Arc::clone(&account),
+            connected: connected.subscribe(),
+            changes: self.changes()?,
+            views: Arc::clone(self.views()?),
+            modes: Revision::ZERO,
+            floors: Revision::ZERO,
+            knows_suspensions: follow.knows_suspensions,
+            // It may still have the substitute of an earlier stream.
+            substituted: self.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
+            points: self.points().cloned(),
+            awaited: self.points().map(|points| points.awaited()),
+            wanted: wanted.subscribe(),
+        };
+        let talk = PointSession::new(self, call, follow, (wanted, connected, account));
+        let following = PointEvent::Following { lineage: self.lineage()?, store: call.store, continues };
+        let end = self.stopping.clone();
+        tokio::spawn(async move {
+            let ended = {
+                let told = async {
+                    outlet.room().await?.send(following);
+                    follower.run(&outlet, basis, schema, continues).await
+                };
+                // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
+                // other way round.
+                let mut parts = FuturesUnordered::<BoxFuture<'_, Result<(), StreamError>>>::new();
+                parts.push(end.cancelled().map(|()| Err(Some(stopping()))).boxed());
+                parts.push(outlet.over().map(Err).boxed());
+                parts.push(talk.run(&outlet, words).map(Err).boxed());
+                parts.push(told.boxed());
+                parts.next().await.expect("no part has ended before")
+            };
+            outlet.end(ended);
+            tokio::select! {
+                () = end.cancelled() => {}
+                () = follower.read_on() => {}
+            }
+        });
+        Ok(events)
+    }
+
+    /// The state that the point has, if it can continue from there.
+    async fn held(&self, call: Call, follow: &Follow) -> Result<Option<ReadContext>, Error> {
+        let Some(held) = follow.held.filter(|held| held.index > Revision::ZERO) else { return Ok(None) };
+        if held.lineage != self.lineage()? || held.index < self.views()?.suspensions().complete_from {
+            return Ok(None);
+        }
+        let exact = self.basis(call, Requirement::AtExactSnapshot(held.index)).await;
+        let basis = match exact {
+            Ok(basis) => basis,
+            Err(error) if [ErrorCode::RevisionExpired, ErrorCode::ZookieFromFuture].contains(&error.code) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        let (source, store) = (self.changes()?, call.store);
+        match self.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
+            Ok(_) => Ok(Some(basis)),
+            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+type Events = StreamSender<PointEvent>;
+
+/// Sends one point the changes that it needs.
+pub(super) struct PointFeed {
+    pub(super) services: Arc<Services>,
+    pub(super) call: Call,
+    questions: Vec<Question>,
+    /// Everything up to here was sent.
+    pub(super) at: Revision,
+    /// The relations that the point follows.
+    pub(super) held: Relations,
+    /// The schemas that it decides by.
+    judges: ActiveSchemas,
+    /// The changes that concern it and were sent, and those that it has confirmed.
+    pub(super) account: SharedDeliveryState,
+    /// The registration that it uses on this connection.
+    pub(super) connected: watch::Receiver<Option<Arc<PointConnection>>>,
+    pub(super) changes: Arc<dyn ChangeSource>,
+    views: Arc<dyn ViewSource>,
+    /// The revision of the modes that were sent last.
+    modes: Revision,
+    /// The revision of the floors that were sent last.
+    floors: Revision,
+    knows_suspensions: bool,
+    /// The types that were sent the floor `fully_consistent` in place of suspensions, while the point may have that.
+    substituted: Option<BTreeSet<TypeName>>,
+    points: Option<Arc<EnforcementPoints>>,
+    /// The revisions that writes wait for, by store.
+    awaited: Option<watch::Receiver<Arc<AwaitedRevisions>>>,
+    /// The revision that this point must reach in any case.
+    wanted: watch::Receiver<Revision>,
+}
+
+impl PointFeed {
+    /// Runs until there is a reason to end.
+    async fn run(
+        &mut self,
+        events: &Events,
+        basis: ReadContext,
+        schema: FollowedSchema,
+        continues: bool,
+    ) -> Result<(), StreamError> {
+        events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
+        if !continues {
+            self.load(events, &basis, &self.held).await?;
+        }
+        self.tell_suspended(events, &basis).await?;
+        drop(basis);
+        self.tell_settings(events).await?;
+        events.room().await?.send(PointEvent::Loaded { index: self.at, time: self.views.now() });
+        let (mut said, mut has_changed, mut foresight) = (Revision::ZERO, false, AckPrediction::default());
+        let mut ticks = tokio::time::interval(PROGRESS);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let (at, awaited) = (self.at, self.awaited());
+            let wanted = awaited.max(*self.wanted.borrow_and_update());
+            foresight.learn(awaited);
+            let is_news = std::mem::take(&mut has_changed);
+            if at > said && at >= wanted && (wanted > said || is_news && foresight.expects()) {
+                said = self.ask(events).await?;
+            }
+            tokio::select! {
+                biased;
+                waited = self.changes.applied_after(at) => {
+                    waited.map_err(Some)?;
+                    let next = self.read(events, at).await?;
+                    has_changed = !next.records.is_empty();
+                    self.tell(events, next).await?;
+                    if self.substituted.is_some() && !self.needs_substitute() {
+                        // First, so that the point does not answer from a state in which somebody was suspended.
+                        said = self.ask(events).await?;
+                        self.tell_settings(events).await?;
+                    }
+                }
+                () = changed(&mut self.awaited) => {}
+                Ok(()) = self.wanted.changed() => {}
+                _ = ticks.tick(), if at > said => said = self.ask(events).await?,
+            }
+        }
+    }
+
+    /// Tells the point that everything up to here was sent, which asks it to confirm that. Returns the revision.
+    async fn ask(&self, events: &Events) -> Result<Revision, StreamError> {
+        events.room().await?.send(PointEvent::Progress { index: self.at, time: self.views.now() });
+        self.account.lock().ask(self.at.index());
+        Ok(self.at)
+    }
+
+    /// The last revision that a write waits for.
+    fn awaited(&mut self) -> Revision {
+        let store = self.call.store;
+        let awaited = self.awaited.as_mut().and_then(|awaited| awaited.borrow_and_update().get(&store).copied());
+        awaited.unwrap_or_default()
+    }
+
+    async fn read(&self, events: &Events, after: Revision) -> Result<Changes, StreamError> {
+        let store = self.call.store;
+        if let Some(known) = self.changes.remembered(store, after, TRANSACTIONS_AT_ONCE).map_err(Some)? {
+            return Ok(known);
+        }
+        let source = Arc::clone(&self.changes);
+        self.step(events, move |_: &CancelToken| source.changes(store, after, TRANSACTIONS_AT_ONCE)).await
+    }
+
+    async fn step<T, W>(&self, events: &Events, work: W) -> Result<T, StreamError>
+    where
+        T: Send + 'static,
+        W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
+    {
+        let deadline = events.step(self.services.limits.request_timeout);
+        events.while_read(self.services.pool.go_on(deadline, work)).await
+    }
+
+    /// Sends the part of `changes` that the point needs.
+    async fn tell(&mut self, events: &Events, changes: Changes) -> Result<(), StreamError> {
+        self.tell_settings(events).await?;
+        let mut suspensions = self.suspension_changes(changes.through)?.into_iter().peekable();
+        for (index, record) in &changes.records {
+            while let Some(change) = suspensions.next_if(|change| change.index < *index) {
+                self.tell_suspension_change(events, change).await?;
+            }
+            self.account.lock().read(index.index().saturating_sub(1));
+            if record.schema_changed && self.follow_schema(events, *index).await? {
+                // The next read continues after the state that was loaded.
+                return Ok(());
+            }
+            let updates = needed_updates(record, &self.held);
+            if !updates.is_empty() {
+                self.concern(*index);
+                events.room().await?.send(PointEvent::Changes { index: *index, updates });
+            }
+        }
+        for change in suspensions {
+            self.tell_suspension_change(events, change).await?;
+        }
+        self.reach(changes.through);
+        Ok(())
+    }
+
+    /// The changes of suspensions that were not sent yet, up to `through`.
+    fn suspension_changes(&self, through: Revision) -> Result<Vec<SuspensionUpdate>, StreamError> {
+        const BEHIND: &str = "the stream is too far behind to know who was suspended; start a new one";
+        let history = self.views.suspensions();
+        if self.at < history.complete_from {
+            return Err(Some(Error::new(ErrorCode::Unavailable, BEHIND)));
+        }
+        Ok(history.changes(self.call.store, self.at, through))
+    }
+
+    async fn tell_suspension_change(&self, events: &Events, change: SuspensionUpdate) -> Result<(), StreamError> {
+        self.concern(change.index);
+        if self.knows_suspensions {
+            events.room().await?.send(PointEvent::Suspensions(change));
+        }
+        Ok(())
+    }
+
+    /// Sends all who are suspended in the state of `basis`.
+    async fn tell_suspended(&self, events: &Events, basis: &ReadContext) -> Result<(), StreamError> {
+        if self.knows_suspensions {
+            let (at, suspended) = (basis.view.revision(), basis.suspended.clone());
+            for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
+                events.room().await?.send(PointEvent::Suspensions(page));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the point must not answer by itself, since it would let in somebody who is suspended.
+    fn needs_substitute(&self) -> bool {
+        !self.knows_suspensions && self.views.suspensions().has_any_from(self.call.store, self.at)
+    }
+
+    /// The floors to send, if the point lacks them: the substitute for suspensions, or else those of the store, which may
+    /// be `new`.
+    fn floors_to_send(&mut self, new: Option<Arc<Floors>>) -> Option<Arc<Floors>> {
+        if !self.needs_substitute() {
+            return self.substituted.take().map(|_| self.views.floors(self.call.store)).or(new);
+        }
+        let types = self.substituted.get_or_insert_default();
+        let before = types.len();
+        types.extend(self.judges.types().cloned());
+        let by_type = || types.iter().map(|name| (name.clone(), Floor::FullyConsistent)).collect();
+        // Of no index, so that an edge passes them on to followers in any state.
+        (types.len() > before).then(|| Arc::new(Floors { version: Revision::ZERO, by_type: by_type() }))
+    }
+
+    /// Notes that the entry at `index` affects the point's answers.
+    fn concern(&self, index: Revision) {
+        self.account.lock().concern(index.index());
+    }
+
+    /// Notes that everything up to `index` was sent, or does not concern the point.
+    pub(super) fn reach(&mut self, index: Revision) {
+        self.at = index;
+        self.account.lock().read(index.index());
+        if let Some(connected) = &*self.connected.borrow() {
+            connected.moved();
+        }
+    }
+
+    /// The current modes and floors, if the point does not have them yet.
+    pub(super) fn new_settings(&self) -> (Option<Arc<EnforcementModes>>, Option<Arc<Floors>>) {
+        let table = self.points.as_ref().map(|points| points.table());
+        let modes = table.as_ref().and_then(|table| table.modes(self.call.store)).cloned();
+        let floors = self.views.floors(self.call.store);
+        (modes.filter(|modes| modes.since > self.modes), Some(floors).filter(|floors| floors.version > self.floors))
+    }
+
+    /// Sends the modes and floors if they have changed. They may belong to an entry that is yet to be sent: what they
+    /// were before it is no longer known.
+    async fn tell_settings(&mut self, events: &Events) -> Result<(), StreamError> {
+        let (modes, floors) = self.new_settings();
+        if let Some(modes) = modes {
+            self.concern(modes.since);
+            self.modes = modes.since;
+            events.room().await?.send(PointEvent::Modes(modes));
+        }
+        if let Some(floors) = &floors {
+            self.concern(floors.version);
+            self.floors = floors.version;
+        }
+        if let Some(floors) = self.floors_to_send(floors) {
+            events.room().await?.send(PointEvent::Floors(floors));
+        }
+        Ok(())
+    }
+
+    /// Sends the schema that the entry at `index` wrote. If that needs more relations, sends all relationships again,
+    /// of a state at `index` or later, which is then reached. Returns whether it did.
+    async fn follow_schema(&mut self, events: &Events, index: Revision) -> Result<bool, StreamError> {
+        if !self.views.directory().has_store(self.call.store).map_err(|error| Some(error.into()))? {
+            return Err(Some(deleted()));
+        }
+        let (_, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
+        if now.relations.is_subset(&self.held) {
+            if now.relations != self.held || self.judges.change_matters(&now.judges) {
+                self.concern(index);
+            }
+            (self.held, self.judges) = (now.relations, now.judges);
+            self.tell_settings(events).await?;
+            events.room().await?.send(PointEvent::Schema(now.schema));
+            return Ok(false);
+        }
+        self.concern(index);
+        let (basis, now) = self.needed_at(events, Requirement::AtLeastAsFresh(index)).await?;
+        events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
+        self.load(events, &basis, &now.relations).await?;
+        self.tell_suspended(events, &basis).await?;
+        (self.held, self.judges) = (now.relations, now.judges);
+        let loaded = basis.view.revision();
+        self.concern(loaded);
+        self.tell_settings(events).await?;
+        events.room().await?.send(PointEvent::Loaded { index: loaded, time: self.views.now() });
+        self.reach(loaded);
+        Ok(true)
+    }
+
+    async fn needed_at(
+        &self,
+        events: &Events,
+        requirement: Requirement,
+    ) -> Result<(ReadContext, RelationScope), StreamError> {
+        let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
+        let basis = events.while_read(self.services.basis(call, requirement)).await?;
+        let (begun, questions) = (basis.clone(), self.questions.clone());
+        let now = self.step(events, move |_: &CancelToken| needed(&begun, &questions, false)).await?;
+        Ok((basis, now))
+    }
+
+    /// Sends all relationships of `relations` at the state of `basis`.
+    async fn load(&self, events: &Events, basis: &ReadContext, relations: &Relations) -> Result<(), StreamError> {
+        for (resource_type, relations) in by_type(relations) {
+            let of_type = Arc::new((resource_type, relations));
+            let mut after = None;
+            loop {
+                let (view, of_type) = (Arc::clone(&basis.view), Arc::clone(&of_type));
+                let read = move |_: &CancelToken| page(view.as_ref(), (&of_type.0, &of_type.1), after.as_ref());
+                let (rows, next) = self.step(events, read).await?;
+                if !rows.is_empty() {
+                    events.room().await?.send(PointEvent::Relationships(rows));
+                }
+                after = next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns when writes wait for more than before; never if there is no cluster.
+async fn changed(awaited: &mut Option<watch::Receiver<Arc<AwaitedRevisions>>>) {
+    let heard = match awaited {
+        Some(awaited) => awaited.changed().await.is_ok(),
+        None => false,
+    };
+    if !heard {
+        std::future::pending().await
+    }
+}
+
+pub(super) fn needed_updates(record: &ChangeRecord, held: &Relations) -> Vec<TupleUpdate> {
+    let is_held = |update: &&TupleUpdate| {
+        let key = &update.tuple.key;
+        held.contains(&(key.resource.object_type.clone(), key.relation.clone()))
+    };
+    record.updates.iter().filter(is_held).cloned().collect()
+}
+
+// Enforcement points that disconnected without leaving: their lease still runs, so writes wait for them. A write that
+// changes nothing that such a point holds need not wait, and the node that sent the point its changes can confirm
+// that.
+
+/// By then the leader has fenced a silent point.
+const MAX_DISCONNECTED_LEASE: Duration = Duration::from_secs(90);
+
+impl PointFeed {
+    /// Continues to read for a disconnected point, until a change concerns it, it has reconnected, or it was fenced.
+    pub(super) async fn read_on(&mut self) {
+        let Some(connected) = self.connected.borrow().clone() else { return };
+        let until = monotonic() + MAX_DISCONNECTED_LEASE;
+        let mut goes_on = connected.gone();
+        while goes_on && connected.counts() && self.account.lock().is_current() {
+            let Ok(Some((through, is_all))) = tokio::time::timeout_at(until.into(), self.read_quietly()).await else {
+                return;
+            };
+            self.reach(through);
+            goes_on = is_all;
+        }
+    }
+
+    /// The revision up to which nothing new concerns the point, and whether that is all that there is.
+    async fn read_quietly(&self) -> Option<(Revision, bool)> {
+        self.changes.applied_after(self.at).await.ok()?;
+        let (store, after) = (self.call.store, self.at);
+        let changes = match self.changes.remembered(store, after, TRANSACTIONS_AT_ONCE).ok()? {
+            Some(known) => known,
+            None => {
+                let source = Arc::clone(&self.changes);
+                let deadline = monotonic() + self.services.limits.request_timeout;
+                let read = move || source.changes(store, after, TRANSACTIONS_AT_ONCE);
+                self.services.pool.run(deadline, read).await.ok()?
+            }
+        };
+        let (modes, floors) = self.new_settings();
+        if modes.is_some() || floors.is_some() || self.views.suspensions().has_changed_after(store, after) {
+            return None;
+        }
+        let concerns = changes
+            .records
+            .iter()
+            .find(|(_, record)| record.schema_changed || !needed_updates(record, &self.held).is_empty());
+        Some(match concerns {
+            None => (changes.through, true),
+            Some((index, _)) => (Revision::new(index.index().saturating_sub(1)), false),
+        })
+    }
+}
+
+// Foresees that a write will wait for a point. The node learns that only some time after it has sent the change, and a
+// second message to each point costs as much as the first one. So after writes that were awaited, the point is asked to
+// confirm the next changes together with them.
+
+/// The changes after an awaited write that the point is asked to confirm at once. If no write waits for them, the
+/// questions end, so that they never cost much.
+const PREDICTED_CHANGES: u32 = 4;
+
+/// What one point is likely to be asked.
+#[derive(Debug, Default)]
+pub(super) struct AckPrediction {
+    /// The last revision that a write waited for.
+    awaited: Revision,
+    left: u32,
+}
+
+impl AckPrediction {
+    /// Notes the last revision that a write waits for.
+    pub(super) fn learn(&mut self, awaited: Revision) {
+        if awaited > self.awaited {
+            *self = Self { awaited, left: PREDICTED_CHANGES };
+        }
+    }
+
+    /// Whether a write will probably wait for the change that is being sent.
+    pub(super) fn expects(&mut self) -> bool {
+        let is_likely = self.left > 0;
+        self.left = self.left.saturating_sub(1);
+        is_likely
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_changes_after_an_awaited_write_are_expected_to_be_awaited() {
+        let mut foresight = AckPrediction::default();
+        foresight.learn(Revision::ZERO);
+        assert!(!foresight.expects(), "no write has waited yet");
+        for at in [5, 7] {
+            foresight.learn(Revision::new(at));
+            assert!((0..PREDICTED_CHANGES).all(|_| foresight.expects()));
+            foresight.learn(Revision::new(at));
+            assert!(!foresight.expects(), "no write has waited since");
+        }
+    }
+}

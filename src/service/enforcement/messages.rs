@@ -1,0 +1,156 @@
+//! What an enforcement point and its node tell each other.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::model::{
+    EnforcementModes, Floors, Language, PointName, RelationName, Revision, Rollout, StoreId, SuspensionUpdate,
+    TimestampMs, TupleUpdate, TypeName,
+};
+use quorate_core::schema::{PointLimits, Question};
+use quorate_storage::store::TupleRow;
+
+/// What an enforcement point asks to follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Follow {
+    /// The questions that need the relationships.
+    pub questions: Vec<Question>,
+    /// The state that the point already has.
+    pub held: Option<PointPosition>,
+    /// What its key allows.
+    pub bounds: PointLimits,
+    /// Whether the point answers only from what it was sent, and has a node answer the rest with full consistency.
+    pub keeps_to_scope: bool,
+    /// Whether the point denies the subjects that it is told are suspended.
+    pub knows_suspensions: bool,
+}
+
+/// A state that a point has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PointPosition {
+    /// The lineage of its cluster.
+    pub lineage: u64,
+    /// Its index.
+    pub index: Revision,
+}
+
+/// One message to a point.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PointEvent {
+    /// The first message.
+    Following {
+        /// The cluster's lineage.
+        lineage: u64,
+        /// The store's number.
+        store: StoreId,
+        /// Whether the point continues from the state that it has.
+        continues: bool,
+    },
+    /// The schema from an index on.
+    Schema(FollowedSchema),
+    /// Some relationships of the state that is being loaded.
+    Relationships(Vec<TupleRow>),
+    /// The state is complete.
+    Loaded {
+        /// Its index.
+        index: Revision,
+        /// The time for judging expiration.
+        time: TimestampMs,
+    },
+    /// The changes of one entry, as far as the point needs them.
+    Changes {
+        /// The entry.
+        index: Revision,
+        /// The updates, in the order of the request that wrote them.
+        updates: Vec<TupleUpdate>,
+    },
+    /// The modes of the point's decisions, from an index on. Without this message, the decisions are enforced.
+    Modes(Arc<EnforcementModes>),
+    /// The minimum consistency of its answers, from an index on.
+    Floors(Arc<Floors>),
+    /// Who is suspended: all before each `Loaded`, and then each change. Only for points that know suspensions.
+    Suspensions(SuspensionUpdate),
+    /// Everything up to the index was sent.
+    Progress {
+        /// The index.
+        index: Revision,
+        /// The time for judging expiration.
+        time: TimestampMs,
+    },
+    /// The point is registered.
+    Registered {
+        /// The id that its process chose.
+        instance: u64,
+        /// The entry that registered it.
+        at: Revision,
+        /// How long a lease lasts.
+        lease: Duration,
+        /// The greatest age of the state that it may decide by without a lease, if it may.
+        max_staleness: Option<Duration>,
+    },
+    /// A renewal was granted.
+    Granted {
+        /// Its number.
+        number: u64,
+        /// An index, and the maximum possible age of the state at that index, if it is known.
+        fresh: Option<(Revision, Duration)>,
+    },
+    /// The registration has ended.
+    Fenced {
+        /// The reason.
+        reason: String,
+    },
+}
+
+/// The schemas that judge the decisions of a point.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FollowedSchema {
+    /// The index from which on they apply.
+    pub index: Revision,
+    /// The entry that wrote the active schema; zero where there is none.
+    pub written_at: Revision,
+    /// Its text.
+    pub text: Arc<str>,
+    /// Its language.
+    pub language: Language,
+    /// A version that judges a part of the requests, with its text.
+    pub rollout: Option<(Rollout, Arc<str>)>,
+    /// Whether all relationships are sent again.
+    pub reloads: bool,
+    /// The relations whose relationships are sent.
+    pub relations: BTreeSet<(TypeName, RelationName)>,
+}
+
+/// A message of a point.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PointMessage {
+    /// It has the data that it needs, and wants to decide.
+    Register(NewPoint),
+    /// It needs a lease.
+    Renew {
+        /// Its number for the renewal.
+        number: u64,
+        /// See [`PointMessage::Confirm`].
+        confirmed: u64,
+    },
+    /// It no longer answers from any state before this index.
+    Confirm(u64),
+    /// It no longer allows anything.
+    Leave,
+}
+
+/// A point that wants to be registered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewPoint {
+    /// The id that its process chose.
+    pub instance: u64,
+    /// Its name, for people.
+    pub name: PointName,
+    /// The version of its program.
+    pub version: String,
+    /// An earlier process that has surely ended.
+    pub successor_of: Option<u64>,
+    /// The greatest age of the state that it decides by without a lease, if it does.
+    pub max_staleness: Option<Duration>,
+}

@@ -1,0 +1,250 @@
+//! The messages of an enforcement point: it registers, confirms changes, and renews its lease.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits};
+use quorate_raft::{
+    ChangePoints, EnforcementPoints, FeatureLevel, PointChange, PointConnection, PointRefusal, PointTable,
+    RegisterPoint, RenewalResult, SharedDeliveryState,
+};
+use quorate_runtime::clock::monotonic;
+use tokio::sync::watch;
+
+use super::messages::{Follow, NewPoint, PointEvent, PointMessage};
+use crate::idempotency::settled;
+use crate::stream_sender::{StreamError, StreamSender};
+use crate::{Call, Services};
+
+/// Duration of a lease. A silent point delays a write for that long.
+const LEASE: Duration = Duration::from_secs(3);
+/// Limit of pending renewals for one point. It sends one each second.
+const RENEWALS: usize = 8;
+
+/// The error for a point whose node stops.
+pub(super) fn stopping() -> Error {
+    Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one, from the last confirmed state")
+}
+
+/// Processes the messages of one point.
+pub(super) struct PointSession {
+    services: Arc<Services>,
+    call: Call,
+    follow: Follow,
+    points: Option<Arc<EnforcementPoints>>,
+    /// The revision to reach at once: that of the point's registration, or that up to which it is surely fresh.
+    wanted: watch::Sender<Revision>,
+    /// The registration that the point uses on this connection, for the task that sends it the changes.
+    connected: watch::Sender<Option<Arc<PointConnection>>>,
+    /// Whether the leader refused a registration that this node still knew.
+    is_refused: bool,
+    /// What that task has sent.
+    account: SharedDeliveryState,
+}
+
+/// The number of a renewal, and its result.
+type Renewals = FuturesUnordered<BoxFuture<'static, (u64, RenewalResult)>>;
+
+impl PointSession {
+    pub(super) fn new(
+        services: &Arc<Services>,
+        call: Call,
+        follow: Follow,
+        (wanted, connected, account): (
+            watch::Sender<Revision>,
+            watch::Sender<Option<Arc<PointConnection>>>,
+            SharedDeliveryState,
+        ),
+    ) -> Self {
+        let (services, points) = (Arc::clone(services), services.points().cloned());
+        Self { services, call, follow, points, wanted, connected, is_refused: false, account }
+    }
+
+    /// Runs until the point disconnects, or sends something invalid.
+    pub(super) async fn run(
+        mut self,
+        events: &StreamSender<PointEvent>,
+        mut words: BoxStream<'static, Result<PointMessage, Error>>,
+    ) -> StreamError {
+        let mut renewals = Renewals::new();
+        loop {
+            let said = tokio::select! {
+                word = words.next() => match word {
+                    Some(Ok(word)) => self.hear(word, &mut renewals).await,
+                    Some(Err(error)) => Err(error),
+                    None => return None,
+                },
+                Some((number, renewed)) = renewals.next() => Ok(self.renewed(number, renewed)),
+            };
+            match said {
+                Ok(Some(event)) => match events.room().await {
+                    Ok(room) => room.send(event),
+                    Err(ended) => return ended,
+                },
+                Ok(None) => {}
+                Err(error) => return Some(error),
+            }
+        }
+    }
+
+    /// Processes a message, and returns the immediate answer, if any.
+    async fn hear(&mut self, word: PointMessage, renewals: &mut Renewals) -> Result<Option<PointEvent>, Error> {
+        match word {
+            PointMessage::Register(point) => self.register(point).await.map(Some),
+            PointMessage::Renew { number, confirmed } => {
+                let connected = self.connected.borrow().clone().filter(|_| renewals.len() < RENEWALS);
+                if let Some(connected) = connected {
+                    renewals.push(async move { (number, connected.renew(confirmed).await) }.boxed());
+                }
+                Ok(None)
+            }
+            PointMessage::Confirm(index) => {
+                if let Some(connected) = &*self.connected.borrow() {
+                    connected.confirm(index);
+                }
+                Ok(None)
+            }
+            PointMessage::Leave => {
+                if let Some(connected) = self.connected.send_replace(None) {
+                    connected.leave(monotonic() + self.services.limits.request_timeout).await?;
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    fn renewed(&mut self, number: u64, renewed: RenewalResult) -> Option<PointEvent> {
+        const GIVEN_UP: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
+                                again";
+        match renewed {
+            RenewalResult::Granted => Some(PointEvent::Granted { number, fresh: self.fresh() }),
+            RenewalResult::GivenUp => {
+                self.is_refused = true;
+                self.connected.send_replace(None);
+                Some(PointEvent::Fenced { reason: GIVEN_UP.to_owned() })
+            }
+            RenewalResult::NotNow => None,
+        }
+    }
+
+    /// An index, and the maximum possible age of the state at that index.
+    fn fresh(&self) -> Option<(Revision, Duration)> {
+        let age = self.services.views().ok()?.age()?;
+        // What was applied when the age was determined is applied now.
+        let index = self.points.as_ref()?.applied();
+        self.want(index);
+        Some((index, age))
+    }
+
+    fn want(&self, index: Revision) {
+        self.wanted.send_if_modified(|wanted| {
+            let is_more = index > *wanted;
+            *wanted = index.max(*wanted);
+            is_more
+        });
+    }
+
+    async fn register(&mut self, point: NewPoint) -> Result<PointEvent, Error> {
+        const OTHER_QUESTIONS: &str =
+            "this enforcement point was registered with another scope; choose another instance number for this one";
+        const ALONE: &str = "this server is not a cluster, so it cannot register enforcement points";
+        let points = self.points.as_ref().ok_or_else(|| Error::new(ErrorCode::WrongState, ALONE))?;
+        let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
+        self.services.require_points(call).await?;
+        if point.version.len() > limits::POINT_VERSION_BYTES {
+            let message = format!("the version of a point has at most {} bytes", limits::POINT_VERSION_BYTES);
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        let NewPoint { instance, name, version, successor_of, max_staleness } = point;
+        let (bounds, most) = (&self.follow.bounds, u32::try_from(limits::POINTS).unwrap_or(u32::MAX));
+        let register = RegisterPoint {
+            instance,
+            name,
+            version,
+            questions: self.follow.questions.iter().map(ToString::to_string).collect(),
+            lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
+            successor_of,
+            key: bounds.key.as_ref().to_owned(),
+            most_of_key: bounds.most.map_or(most, NonZeroU32::get),
+        };
+        let store = self.call.store;
+        let has_unawaited = self.services.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
+        let max_staleness = max_staleness.filter(|_| has_unawaited);
+        let known = (!self.is_refused).then(|| registered(&points.table(), store, &register, max_staleness)).flatten();
+        if let Some(at) = known {
+            return Ok(self.connect(points, (instance, at), max_staleness));
+        }
+        let change = match max_staleness {
+            None => PointChange::Register(register),
+            Some(age) => {
+                let max_staleness_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                PointChange::RegisterUnawaited { register, max_staleness_ms }
+            }
+        };
+        let change = ChangePoints { store, change };
+        let settled = settled::<ChangePoints>(self.services.propose(call, change.into()).await?)?;
+        let at = settled.outcome.map_err(refused)?.unwrap_or(settled.revision);
+        if self.follow.keeps_to_scope {
+            let known = points.registration((instance, at), call.deadline).await;
+            let asks = self.follow.questions.iter().map(ToString::to_string);
+            if known.is_some_and(|known| !asks.eq(known.questions.iter().cloned())) {
+                return Err(Error::new(ErrorCode::InvalidArgument, OTHER_QUESTIONS));
+            }
+        }
+        Ok(self.connect(points, (instance, at), max_staleness))
+    }
+
+    /// From now on, the messages of the point to this node count.
+    fn connect(
+        &self,
+        points: &Arc<EnforcementPoints>,
+        (instance, at): (u64, Revision),
+        max_staleness: Option<Duration>,
+    ) -> PointEvent {
+        let account = (Arc::clone(&self.account), self.follow.keeps_to_scope);
+        let connection = PointConnection::new(Arc::clone(points), self.call.store, (instance, at), account);
+        self.connected.send_replace(Some(Arc::new(connection)));
+        self.want(at);
+        PointEvent::Registered { instance, at, lease: LEASE, max_staleness }
+    }
+}
+
+/// The entry that registered this point, if another entry would change nothing. So a point that changes nodes need not
+/// wait until there is a leader. If it was fenced since, and this node does not know yet, the leader refuses its next
+/// renewal.
+fn registered(
+    table: &PointTable,
+    store: StoreId,
+    register: &RegisterPoint,
+    max_staleness: Option<Duration>,
+) -> Option<Revision> {
+    let known = table.get(register.instance).filter(|known| known.given_up_at.is_none())?;
+    let is_same = (known.store, &known.key, &known.questions) == (store, &register.key, &register.questions)
+        && table.max_staleness(register.instance) == max_staleness;
+    is_same.then_some(known.registered_at)
+}
+
+impl Services {
+    /// Refuses enforcement points in a cluster below their feature level.
+    pub(super) async fn require_points(&self, call: Call) -> Result<(), Error> {
+        self.require_level(call.deadline, FeatureLevel::POINTS, "enforcement points need").await
+    }
+}
+
+fn refused(refusal: PointRefusal) -> Error {
+    const TAKEN: &str =
+        "another enforcement point has this instance number; choose a random one for each process and store";
+    match refusal {
+        PointRefusal::TooMany { limit } => {
+            let message = format!(
+                "the limit of {limit} enforcement points is reached; stop some, and remove those that are gone with `quorate edge remove`"
+            );
+            Error::new(ErrorCode::ResourceExhausted, message)
+        }
+        PointRefusal::Taken | PointRefusal::Outdated => Error::new(ErrorCode::InvalidArgument, TAKEN),
+    }
+}

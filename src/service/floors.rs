@@ -1,0 +1,75 @@
+//! Floors as use cases: reading and replacing them. Their effect on a request is determined with its basis.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, ErrorCode, Floor, Floors, Revision, TypeName, limits};
+use quorate_raft::{FloorRefusal, SetFloors};
+
+use crate::idempotency::settled;
+use crate::{Call, Services};
+
+/// The floors in force.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FloorsAnswer {
+    /// The floors.
+    pub floors: Arc<Floors>,
+    /// A state at which they were in force.
+    pub zookie: Zookie,
+}
+
+impl Services {
+    /// The latest floors.
+    pub async fn read_floors(&self, call: Call) -> Result<FloorsAnswer, Error> {
+        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let floors = self.views()?.floors(basis.store);
+        // They may have been set after the view was taken.
+        let zookie = self.zookie(basis.store, basis.view.revision().max(floors.version))?;
+        Ok(FloorsAnswer { floors, zookie })
+    }
+
+    /// Replaces the floors by `floors`, if `version` is still the active one. The zookie names the first state under
+    /// them; its revision is their version.
+    pub async fn set_floors(
+        &self,
+        call: Call,
+        version: Revision,
+        floors: BTreeMap<TypeName, Floor>,
+    ) -> Result<Zookie, Error> {
+        check(&floors)?;
+        let set = SetFloors { store: call.store, replaces: version, floors };
+        let set = settled::<SetFloors>(self.propose(call, set.into()).await?)?;
+        match set.outcome {
+            Ok(()) => Ok(self.written(call.store, set.revision, set.repeated)?.zookie),
+            Err(FloorRefusal::Changed { current }) => {
+                let message = format!(
+                    "the floors were not changed: their version is {current}, but the change is based on {version}; read \
+                     them again, and repeat the change"
+                );
+                Err(Error::new(ErrorCode::Conflict, message).with("current_version", current))
+            }
+            Err(FloorRefusal::TooMany { limit }) => {
+                let message = format!("the floors were not changed: the limit for all stores together is {limit}");
+                Err(Error::new(ErrorCode::ResourceExhausted, message))
+            }
+        }
+    }
+}
+
+fn check(floors: &BTreeMap<TypeName, Floor>) -> Result<(), Error> {
+    let (count, most) = (floors.len(), limits::FLOORS_PER_STORE);
+    if count > most {
+        let message = format!("the request has {count} floors, but the limit is {most}");
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    for (name, floor) in floors {
+        let Floor::MaxStaleness(bound) = floor else { continue };
+        if !(1..=u128::from(limits::FLOOR_STALENESS_MS)).contains(&bound.as_millis()) {
+            let message =
+                format!("the floor of `{name}` allows an age of {bound:?}; use 1ms to 24h, or fully_consistent");
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The log of relationships: those that match a filter, each with the write that gave it.
+
+use quorate_consistency::{RaisedFloor, Zookie};
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{Error, Language, TimestampMs, Tuple, TupleFilter, WriteRecord};
+use quorate_storage::store::TupleRow;
+
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::openfga::rows;
+use crate::request_digest::PagedRead;
+use crate::tuples::{scope, validation};
+use crate::{Call, Consistency, Services};
+
+/// Relationships in one answer. With the largest contexts and reasons, they still fit into a message.
+const PAGE_TUPLES: usize = if cfg!(test) { 2 } else { 250 };
+
+/// A read of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadLog {
+    /// The required freshness. Ignored if there is a cursor.
+    pub consistency: Consistency,
+    /// The filter.
+    pub filter: TupleFilter,
+    /// Continues after the answer with this cursor, at the same state.
+    pub cursor: Option<String>,
+}
+
+/// A relationship, and the write that last changed it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoggedTuple {
+    /// The relationship.
+    pub tuple: Tuple,
+    /// The zookie of the write.
+    pub written: Zookie,
+    /// The time of the write, if it is known.
+    pub time: Option<TimestampMs>,
+    /// The record of the write, if it has one.
+    pub record: Option<WriteRecord>,
+}
+
+/// A part of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TupleLog {
+    /// The relationships, in the order of the store.
+    pub tuples: Vec<LoggedTuple>,
+    /// The cursor for the next part; `None` at the end.
+    pub cursor: Option<String>,
+    /// The state that was read.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+}
+
+impl Services {
+    /// Reads a part of the log.
+    pub async fn read_log(&self, call: Call, request: ReadLog) -> Result<TupleLog, Error> {
+        let ReadLog { consistency, filter, cursor } = request;
+        validation::check_filter_shape(&filter)?;
+        let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
+        let (basis, place) = self.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
+        let after = place.map(StreamPosition::tuple).transpose()?;
+        let read = move |waiter: &CancelToken| {
+            basis.schema()?.schema().check_filter(&filter)?;
+            let (found, more) = rows(&basis, &filter, after, PAGE_TUPLES, waiter)?;
+            let (zookie, metadata) = (basis.zookie, basis.view.metadata());
+            let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
+            let mut tuples = Vec::with_capacity(found.len());
+            for TupleRow { tuple, written_at } in found {
+                let record = metadata.write_record(written_at)?;
+                let time = match (&record, call.language) {
+                    (Some(record), _) => Some(record.time),
+                    (None, Language::Openfga) => metadata.write_time(&tuple.key, written_at)?,
+                    (None, Language::Spicedb) => None,
+                };
+                tuples.push(LoggedTuple { tuple, written: Zookie { revision: written_at, ..zookie }, time, record });
+            }
+            let cursor = last.map(|last| Cursor::after(zookie, digest, last).encode());
+            Ok(TupleLog { tuples, cursor, zookie, raised: basis.raised.clone() })
+        };
+        self.pool.evaluate(call.deadline, read).await
+    }
+}

@@ -1,0 +1,57 @@
+//! What a call says about the past, and the state that it then asks for.
+//!
+//! Invariant: a call is exempt from floors only if it names one exact state, by a time or by a zookie.
+
+use quorate_consistency::Requirement;
+use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};
+use quorate_raft::FeatureLevel;
+
+use crate::{Call, Consistency, Services};
+
+/// What a call says about the past. The default says nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Past {
+    /// The time that stands for an exact zookie. Expirations are judged by it, too.
+    pub at: Option<TimestampMs>,
+    /// Whether the call says that it is about the past, with a key that may. Nobody is let in by its answer, so what
+    /// protects the present, such as floors, does not apply.
+    pub is_declared: bool,
+}
+
+impl Services {
+    /// The requirement on the view of a call that asks for `consistency`.
+    pub(crate) async fn requirement(&self, call: Call, consistency: &Consistency) -> Result<Requirement, Error> {
+        const TWO_STATES: &str = "the zookie of the request does not name the state at quorate-at; omit one of them";
+        const NO_STATE: &str =
+            "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
+        let views = self.views()?;
+        let asked = consistency.requirement(|zookie| views.kinship(zookie))?;
+        let Some(time) = call.past.at else {
+            let is_vague = call.past.is_declared && !matches!(asked, Requirement::AtExactSnapshot(_));
+            return if is_vague { Err(Error::new(ErrorCode::InvalidArgument, NO_STATE)) } else { Ok(asked) };
+        };
+        // Boxed: the future of every check has room for all that is not.
+        let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);
+        // The zookie of an earlier answer about the same time makes sure that both are of one state.
+        let has_zookie = matches!(consistency, Consistency::AtLeastAsFresh(_) | Consistency::AtExactSnapshot(_));
+        if has_zookie && asked != then { Err(Error::new(ErrorCode::InvalidArgument, TWO_STATES)) } else { Ok(then) }
+    }
+
+    /// The revision of the state that the call's store had at `time`.
+    async fn revision_at(&self, call: Call, time: TimestampMs) -> Result<Revision, Error> {
+        self.require_level(call.deadline, FeatureLevel::PROVENANCE, "questions by time need").await?;
+        let views = self.views()?;
+        // A node that has applied a later entry has all that came before.
+        if views.log_time() <= time {
+            views.view(call.store, Requirement::FullyConsistent, call.deadline).await?;
+        }
+        let now = views.now();
+        if time > now {
+            let (time, now) = (time.to_rfc3339(), now.to_rfc3339());
+            let message = format!("{time} is in the future: it is {now} on this node; name an earlier time");
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        let changes = self.changes()?;
+        self.pool.run(call.deadline, move || changes.revision_at(call.store, time)).await
+    }
+}

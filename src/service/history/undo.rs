@@ -1,0 +1,323 @@
+//! Takes a write back, part by part: planned here from history, and applied only if none of its relationships
+//! has changed since. So no later change is ever overwritten, not even one that ended where the write did.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_consistency::{Change, ChangeSource, Requirement, Zookie};
+use quorate_core::model::{
+    Error, ErrorCode, Qualifiers, Revision, SourceName, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
+    WriteRecord, limits,
+};
+use quorate_raft::{FeatureLevel, ProposalResult, SourceState, UndoTuples};
+
+use crate::idempotency::settled;
+use crate::read_context::ReadContext;
+use crate::schema_cache::ReadySchema;
+use crate::tuples::attributes;
+use crate::{Call, Consistency, Services};
+
+/// How often a part is planned at most, if its relationships keep changing meanwhile.
+const ATTEMPTS: usize = 5;
+/// Updates of a write that one part takes back.
+const PART_UPDATES: usize = if cfg!(test) { 3 } else { 5_000 };
+/// Writes that one call looks through for the next of an operation.
+const WRITES_AT_ONCE: usize = if cfg!(test) { 2 } else { 1_000 };
+
+/// A request to take a write back.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Undo {
+    /// The zookie of the write; with an operation, that of its last write or a later one.
+    pub zookie: String,
+    /// The operation whose writes are all taken back, and a zookie from before the first.
+    pub operation: Option<(u64, String)>,
+    /// Whether to report only.
+    pub dry_run: bool,
+    /// Continues after the answer with this cursor.
+    pub cursor: Option<String>,
+}
+
+/// What becomes of a relationship that the write changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UndoResult {
+    /// It is written as it was before.
+    Restored,
+    /// It is deleted.
+    Deleted,
+    /// It is as before already.
+    AsBefore,
+    /// Somebody has changed it since.
+    ChangedSince,
+    /// A source owns its relation.
+    OwnedBySource(SourceName),
+    /// The schema no longer accepts what it was, for this reason.
+    RefusedBySchema(String),
+}
+
+/// One part of an undo.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UndoAnswer {
+    /// The relationships as they were before the write; those that did not exist, as it made them.
+    pub tuples: Vec<(Tuple, UndoResult)>,
+    /// The write that the part belongs to, and its record.
+    pub write: Option<(Revision, Option<WriteRecord>)>,
+    /// The cursor for the next part; `None` after the last.
+    pub cursor: Option<String>,
+    /// A state that includes this part.
+    pub zookie: Zookie,
+}
+
+/// The writes to take back: the one in `(since, through]`, or all of an operation.
+#[derive(Debug, Clone, Copy)]
+struct UndoRange {
+    since: Revision,
+    through: Revision,
+    operation: Option<u64>,
+}
+
+/// How far an undo has come: through the writes up to `after`, and so many updates of the next.
+#[derive(Debug, Clone, Copy)]
+struct UndoPosition {
+    after: Revision,
+    updates: usize,
+}
+
+impl UndoRange {
+    fn position(self, cursor: Option<&str>) -> Result<UndoPosition, Error> {
+        const MESSAGE: &str = "the cursor is not one of this undo; send it with the request that returned it";
+        let Some(cursor) = cursor else { return Ok(UndoPosition { after: self.since, updates: 0 }) };
+        let position = cursor.split_once('.').and_then(|(after, updates)| {
+            Some(UndoPosition { after: Revision::new(after.parse().ok()?), updates: updates.parse().ok()? })
+        });
+        let position = position.filter(|position| (self.since..self.through).contains(&position.after));
+        position.ok_or_else(|| Error::new(ErrorCode::InvalidCursor, MESSAGE))
+    }
+
+    fn cursor(self, UndoPosition { after, updates }: UndoPosition) -> Option<String> {
+        (after < self.through).then(|| format!("{after}.{updates}"))
+    }
+
+    /// The next write to take back, or else how far there is none.
+    fn next_write(
+        self,
+        (changes, store): (&dyn ChangeSource, StoreId),
+        mut after: Revision,
+    ) -> Result<Result<Change, Revision>, Error> {
+        for _ in 0..WRITES_AT_ONCE {
+            let next = changes.changes(store, after, 1)?.records.into_iter().next();
+            let Some((at, change)) = next.filter(|(at, _)| *at <= self.through) else { return Ok(Err(self.through)) };
+            let of_change = change.author.as_ref().map(|author| author.operation);
+            if !change.updates.is_empty() && (self.operation.is_none() || self.operation == of_change) {
+                return Ok(Ok((at, change)));
+            }
+            after = at;
+        }
+        Ok(Err(after))
+    }
+}
+
+fn previous(at: Revision) -> Revision {
+    Revision::new(at.index().saturating_sub(1))
+}
+
+impl Services {
+    /// Takes back the next part of a write.
+    pub async fn undo(&self, call: Call, request: Undo) -> Result<UndoAnswer, Error> {
+        self.require_level(call.deadline, FeatureLevel::PROVENANCE, "nothing was written: undo needs").await?;
+        let range = self.undo_range(call, &request)?;
+        let from = range.position(request.cursor.as_deref())?;
+        for _ in 0..ATTEMPTS {
+            let basis = self.basis(call, Requirement::FullyConsistent).await?;
+            if range.through > basis.zookie.revision {
+                let message = format!("nothing was written: the cluster has not reached index {}", range.through);
+                return Err(Error::new(ErrorCode::ZookieFromFuture, message));
+            }
+            // As long as this view exists, history keeps what the relationships were before.
+            let Some(before) = self.back(call, &basis, range.since).await? else {
+                const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
+                                       the relationships from a backup, and write them again";
+                return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
+            };
+            let (changes, views) = (self.changes()?, Arc::clone(self.views()?));
+            let plan = move || {
+                let _kept = before;
+                let sources = quorate_raft::sources(views.ledger(), call.store)?;
+                UndoPlanner::new(&read_context, range, sources)?.plan(&*changes, from)
+            };
+            let (answer, undo) = self.pool.run(call.deadline, plan).await?;
+            let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
+            let ProposalResult { revision, outcome, .. } =
+                settled::<UndoTuples>(self.propose(call, undo.into()).await?)?;
+            // Every refusal says that a relationship, the schema or a source has changed since the plan was made.
+            if outcome.is_ok() {
+                return Ok(UndoAnswer { zookie: self.written(call.store, revision, false)?.zookie, ..answer });
+            }
+        }
+        const MESSAGE: &str = "nothing was written: the relationships kept changing during the undo; try again";
+        Err(Error::new(ErrorCode::Conflict, MESSAGE))
+    }
+
+    fn undo_range(&self, call: Call, request: &Undo) -> Result<UndoRange, Error> {
+        const OF_ANOTHER: &str = "nothing was written: this zookie is from another store; name that store";
+        const REVERSED: &str = "nothing was written: `since` must be a zookie from before the writes";
+        let views = self.views()?;
+        let revision = |token: &str| {
+            let zookie = Zookie::decode(token)?;
+            Consistency::AtExactSnapshot(token.to_owned()).requirement(|zookie| views.kinship(zookie))?;
+            let is_own = zookie.store == call.store;
+            if is_own { Ok(zookie.revision) } else { Err(Error::new(ErrorCode::InvalidZookie, OF_ANOTHER)) }
+        };
+        let through = revision(&request.zookie)?;
+        let (since, operation) = match &request.operation {
+            Some((operation, since)) => (revision(since)?, Some(*operation)),
+            None => (previous(through), None),
+        };
+        if since >= through {
+            return Err(Error::new(ErrorCode::InvalidArgument, REVERSED));
+        }
+        Ok(UndoRange { since, through, operation })
+    }
+}
+
+/// Decides what becomes of each relationship, on the latest state.
+struct UndoPlanner<'a> {
+    basis: &'a ReadContext,
+    range: UndoRange,
+    sources: Vec<(SourceName, SourceState)>,
+    in_force: Arc<ReadySchema>,
+    rolled_out: Option<Arc<ReadySchema>>,
+}
+
+impl<'a> UndoPlanner<'a> {
+    fn new(basis: &'a ReadContext, range: UndoRange, sources: Vec<(SourceName, SourceState)>) -> Result<Self, Error> {
+        let rolled_out = basis.rollout().map(|(_, version)| basis.ready(version)).transpose()?;
+        Ok(Self { basis, range, sources, in_force: basis.in_force()?, rolled_out })
+    }
+
+    /// The part that begins at `from`, and its command if it changes anything.
+    fn plan(&self, changes: &dyn ChangeSource, from: UndoPosition) -> Result<(UndoAnswer, Option<UndoTuples>), Error> {
+        let (range, store, zookie) = (self.range, self.basis.store, self.basis.zookie);
+        let (at, change) = match range.next_write((changes, store), from.after)? {
+            Ok(write) => write,
+            Err(_) if range.operation.is_none() => return Err(no_write(range.through)),
+            Err(after) => {
+                let cursor = range.cursor(UndoPosition { after, updates: 0 });
+                return Ok((UndoAnswer { tuples: Vec::new(), write: None, cursor, zookie }, None));
+            }
+        };
+        let (mut tuples, mut bytes, mut done) = (Vec::new(), 0, from.updates);
+        for update in change.updates.iter().skip(from.updates).take(PART_UPDATES) {
+            if bytes >= limits::IMPORT_ENTRY_BYTES {
+                break;
+            }
+            done += 1;
+            if let Some((tuple, result)) = self.decide(at, &update.tuple)? {
+                bytes += tuple.text_bytes();
+                tuples.push((tuple, result));
+            }
+        }
+        let next = match done < change.updates.len() {
+            true => UndoPosition { after: previous(at), updates: done },
+            false => UndoPosition { after: at, updates: 0 },
+        };
+        let updates: Vec<TupleUpdate> = tuples.iter().filter_map(update_of).collect();
+        let updates = attributes::marked(self.in_force.schema(), &updates);
+        let undo = (!updates.is_empty()).then(|| {
+            let schema_revision = self.basis.judged_by(self.in_force.revision).unwrap_or_default();
+            let (preconditions, metadata_json) = (Vec::new(), String::new());
+            let write =
+                quorate_raft::WriteTuples { store, schema_revision, preconditions, updates, metadata_json, request: None };
+            UndoTuples { of: at, planned_at: zookie.revision, write }
+        });
+        Ok((UndoAnswer { tuples, write: Some((at, change.write_record())), cursor: range.cursor(next), zookie }, undo))
+    }
+
+    /// What becomes of a relationship that the write at `at` changed; `None` if a later write of the operation decides.
+    fn decide(&self, at: Revision, written: &Tuple) -> Result<Option<(Tuple, UndoResult)>, Error> {
+        let (key, view) = (&written.key, &self.basis.view);
+        let (last, current) = view.metadata().last_change(key, view.revision())?.unwrap_or_default();
+        if last != at && self.is_of_operation(last)? {
+            return Ok(None);
+        }
+        let counts = |it: &Qualifiers| !it.expired(self.basis.now);
+        let (current, wanted) = (current.filter(counts), self.before(key, at)?.filter(counts));
+        let tuple = wanted.clone().map_or_else(|| written.clone(), |qualifiers| Tuple { key: key.clone(), qualifiers });
+        let result = if current == wanted {
+            UndoResult::AsBefore
+        } else if let Some(source) = self.owner(key) {
+            UndoResult::OwnedBySource(source.clone())
+        } else if last != at || (wanted.is_some() && self.has_later_value(key, at)?) {
+            UndoResult::ChangedSince
+        } else if wanted.is_none() {
+            UndoResult::Deleted
+        } else {
+            let mut schemas = [&self.in_force].into_iter().chain(&self.rolled_out);
+            match schemas.try_for_each(|ready| ready.schema().check_tuple(&tuple)) {
+                Ok(()) => UndoResult::Restored,
+                Err(refused) => UndoResult::RefusedBySchema(refused.message),
+            }
+        };
+        Ok(Some((tuple, result)))
+    }
+
+    /// Whether `key` is the value of an attribute that has got another one after the write at `at`, and outside its operation.
+    fn has_later_value(&self, key: &TupleKey, at: Revision) -> Result<bool, Error> {
+        if !attributes::is_single(self.in_force.schema(), key) {
+            return Ok(false);
+        }
+        let filter = TupleFilter {
+            resource_type: Some(key.resource.object_type.clone()),
+            resource_id: Some(key.resource.object_id.clone()),
+            relation: Some(key.relation.clone()),
+            ..TupleFilter::default()
+        };
+        let mut latest = at;
+        self.basis.view.tuples().scan(&filter, None, &mut |row| {
+            latest = latest.max(row.written_at);
+            ControlFlow::Continue(())
+        })?;
+        Ok(latest != at && !self.is_of_operation(latest)?)
+    }
+
+    /// The qualifiers of `key` before the write at `at`, and before the writes of the operation right in front of it.
+    fn before(&self, key: &TupleKey, mut at: Revision) -> Result<Option<Qualifiers>, Error> {
+        loop {
+            match self.basis.view.metadata().last_change(key, previous(at))? {
+                Some((earlier, _)) if self.is_of_operation(earlier)? => at = earlier,
+                found => return Ok(found.and_then(|(_, qualifiers)| qualifiers)),
+            }
+        }
+    }
+
+    fn is_of_operation(&self, at: Revision) -> Result<bool, Error> {
+        let UndoRange { since, through, operation } = self.range;
+        let Some(operation) = operation.filter(|_| since < at && at <= through) else { return Ok(false) };
+        Ok(self.basis.view.metadata().write_record(at)?.is_some_and(|record| record.author.operation == operation))
+    }
+
+    fn owner(&self, TupleKey { resource, relation, .. }: &TupleKey) -> Option<&SourceName> {
+        let owns = |state: &SourceState| state.owned(resource.object_type.as_str(), relation.as_str()).is_some();
+        self.sources.iter().find(|(_, state)| owns(state)).map(|(name, _)| name)
+    }
+}
+
+fn update_of((tuple, result): &(Tuple, UndoResult)) -> Option<TupleUpdate> {
+    match result {
+        UndoResult::Restored => Some(TupleUpdate { kind: UpdateKind::Touch, tuple: tuple.clone() }),
+        UndoResult::Deleted => {
+            Some(TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(tuple.key.clone()) })
+        }
+        UndoResult::AsBefore
+        | UndoResult::ChangedSince
+        | UndoResult::OwnedBySource(_)
+        | UndoResult::RefusedBySchema(_) => None,
+    }
+}
+
+fn no_write(at: Revision) -> Error {
+    let message = format!(
+        "nothing was written: the entry at index {at} changed no relationship of this store; name the zookie that the \
+         write itself returned"
+    );
+    Error::new(ErrorCode::InvalidArgument, message)
+}

@@ -1,0 +1,248 @@
+//! Writes with an idempotency key, which can be repeated and take effect once.
+//!
+//! Repetitions are detected where the log is applied. This file adds the digest of the request, and the one case that
+//! the log does not see: a repetition that this node would refuse by today's schema, although the first one took effect
+//! under yesterday's.
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Revision, StoreId};
+use quorate_raft::{Applied, CommandError, KeyedRequest, Outcome, Proposal, ProposalResult, Refusal};
+use quorate_runtime::request_attributes::note_effect;
+
+use crate::request_digest::RepeatableWrite;
+use crate::stores::deleted_meanwhile;
+use crate::{Call, Services};
+
+/// A write that took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WriteReceipt {
+    /// The first state that includes it.
+    pub zookie: Zookie,
+    /// Whether it took effect when it was sent before, and this is the answer from then.
+    pub replayed: bool,
+}
+
+/// The request `asked` with its client's key; `None` without a key.
+pub(crate) fn keyed(key: Option<IdempotencyKey>, asked: RepeatableWrite<'_>) -> Option<KeyedRequest> {
+    Some(KeyedRequest { key: key?, digest: *blake3::hash(&asked.to_json()).as_bytes() })
+}
+
+/// The result of the command whose outcome is `applied`.
+pub(crate) fn settled<P: Proposal>(applied: Applied) -> Result<ProposalResult<P>, Error> {
+    const REUSED: &str = "nothing was written: this idempotency key was already used for another request; use a new key \
+                          for each write, and repeat writes unchanged";
+    applied.settle().map_err(|unsettled| match unsettled {
+        CommandError::KeyReused => Error::new(ErrorCode::IdempotencyKeyReused, REUSED),
+        CommandError::UnknownStore => deleted_meanwhile(),
+        CommandError::Foreign(_) => Error::new(ErrorCode::Internal, unsettled.to_string()),
+    })
+}
+
+/// The result of checking a change against what this node knows.
+pub(crate) enum Precheck<T> {
+    /// The change is valid, as far as this node knows.
+    InOrder(T),
+    /// The change is refused, unless it took effect before.
+    Refused(Error),
+}
+
+impl<T> From<Result<T, Error>> for Precheck<T> {
+    fn from(judged: Result<T, Error>) -> Self {
+        judged.map_or_else(Self::Refused, Self::InOrder)
+    }
+}
+
+impl Services {
+    /// Completes a change that was checked. If it is valid, proposes the `command` made from the judgement. If it is
+    /// refused, it may repeat a change that took effect: then returns the outcome from then.
+    pub(crate) async fn settle<T, P: Proposal>(
+        &self,
+        call: Call,
+        request: Option<&KeyedRequest>,
+        judgement: Precheck<T>,
+        command: impl FnOnce(T) -> P,
+    ) -> Result<ProposalResult<P>, Error> {
+        let applied = match judgement {
+            Precheck::InOrder(found) => self.propose(call, command(found).into()).await?,
+            Precheck::Refused(refused) => self.earlier_outcome(call, request, refused).await?,
+        };
+        if applied.outcome == Outcome::Refused(Refusal::UnknownStore) {
+            // So that this node knows of the deletion, and a retry does not lead to the same store.
+            let newest = Requirement::AtLeastAsFresh(applied.revision);
+            self.views()?.view(StoreId::DEFAULT, newest, call.deadline).await?;
+        }
+        settled(applied)
+    }
+
+    /// The outcome of `request` when it was sent before; `refused` if it has no key, or had no effect until now.
+    async fn earlier_outcome(
+        &self,
+        call: Call,
+        request: Option<&KeyedRequest>,
+        refused: Error,
+    ) -> Result<Applied, Error> {
+        let Some(request) = request.cloned() else { return Err(refused) };
+        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let recalled = self
+            .pool
+            .run(call.deadline, move || match view.metadata().request(&request.key)? {
+                Some(record) => Ok(Some(quorate_raft::recall(&record, &request, view.revision())?)),
+                None => Ok(None),
+            })
+            .await?;
+        recalled.ok_or(refused)
+    }
+
+    /// The answer to a change of `store` that took effect at `revision`.
+    pub(crate) fn written(&self, store: StoreId, revision: Revision, repeated: bool) -> Result<WriteReceipt, Error> {
+        note_effect(revision.index(), repeated);
+        Ok(WriteReceipt { zookie: self.zookie(store, revision)?, replayed: repeated })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{CounterName, Precondition, PreconditionKind, TupleFilter, TypeName, UpdateKind};
+
+    use super::*;
+    use crate::testing::{SCHEMA, TestNode, call, schema_change, update};
+    use crate::{DeleteTuples, WriteSchema, WriteTuples};
+
+    const TUPLE: &str = "document:a#viewer@user:b";
+
+    fn key(text: &str) -> Option<IdempotencyKey> {
+        Some(IdempotencyKey::new(text).expect("valid"))
+    }
+
+    fn write(kind: UpdateKind, text: &str, name: &str) -> WriteTuples {
+        WriteTuples { updates: vec![update(kind, text)], key: key(name), ..WriteTuples::default() }
+    }
+
+    fn delete(name: &str, limit: usize) -> DeleteTuples {
+        let filter = TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() };
+        let (preconditions, metadata_json) = (Vec::new(), String::new());
+        DeleteTuples { filter, preconditions, limit, allow_partial: true, cursor: None, metadata_json, key: key(name) }
+    }
+
+    fn schema(text: &str, name: &str) -> WriteSchema {
+        WriteSchema { text: text.to_owned(), key: key(name) }
+    }
+
+    /// The schema without the part that [`TUPLE`] needs.
+    fn smaller() -> String {
+        SCHEMA.replace("viewer: user | user:* |", "viewer: user:* |")
+    }
+
+    #[tokio::test]
+    async fn a_repetition_is_answered_as_the_first_and_says_so() {
+        let (_, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let create = write(UpdateKind::Create, TUPLE, "k");
+        let first = services.write_tuples(call(), create.clone()).await.expect("new");
+        assert!(!first.replayed);
+        let again = services.write_tuples(call(), create.clone()).await.expect("the same");
+        assert_eq!(again, WriteReceipt { replayed: true, ..first });
+        for other in [
+            WriteTuples { metadata_json: "{}".into(), ..create.clone() },
+            WriteTuples { updates: vec![update(UpdateKind::Touch, TUPLE)], ..create.clone() },
+        ] {
+            let error = services.write_tuples(call(), other).await.expect_err("another request");
+            assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
+        }
+        let error = services.delete_tuples(call(), delete("k", 1)).await.expect_err("another request");
+        assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
+        let error = services.write_schema(call(), schema(SCHEMA, "k")).await.expect_err("another request");
+        assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
+
+        let deleted = services.delete_tuples(call(), delete("d", 1)).await.expect("one");
+        assert!(!deleted.replayed && deleted.count == 1);
+        services.write_tuples(call(), write(UpdateKind::Create, TUPLE, "k2")).await.expect("it is gone");
+        let again = services.delete_tuples(call(), delete("d", 1)).await.expect("the same");
+        assert_eq!(
+            (again.zookie, again.count, again.partial, again.replayed),
+            (deleted.zookie, 1, deleted.partial, true)
+        );
+        let error = services.delete_tuples(call(), delete("d", 2)).await.expect_err("another request");
+        assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
+    }
+
+    #[tokio::test]
+    async fn a_write_without_content_is_remembered_like_any_other() {
+        let (_, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let empty = || WriteTuples { key: key("k"), ..WriteTuples::default() };
+        let first = services.write_tuples(call(), empty()).await.expect("nothing is against it");
+        services.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "other")).await.expect("valid");
+        assert_eq!(services.write_tuples(call(), empty()).await.expect("the same").zookie, first.zookie);
+    }
+
+    /// The schema that allowed the first one is not in force any more.
+    #[tokio::test]
+    async fn a_repetition_that_would_be_refused_today_gets_the_answer_of_then() {
+        let (node, services) = TestNode::start();
+        let begin = services.write_schema(call(), schema(SCHEMA, "schema")).await.expect("valid");
+        let create = write(UpdateKind::Create, TUPLE, "write");
+        let written = services.write_tuples(call(), create.clone()).await.expect("new");
+        let name = CounterName::new("documents").expect("valid");
+        let filter = delete("any", 1).filter;
+        let register = || services.register_counter(call(), name.clone(), filter.clone(), key("count"));
+        let counted = register().await.expect("new");
+        let deleted = services.delete_tuples(call(), delete("delete", 1)).await.expect("one");
+        services.write_schema(call(), smaller()).await.expect("nothing is in the way");
+
+        let again = services.write_tuples(call(), create.clone()).await.expect("it took effect");
+        assert_eq!(again, WriteReceipt { replayed: true, ..written });
+        let error = services.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "write")).await.expect_err("another");
+        assert_eq!(error.code, ErrorCode::IdempotencyKeyReused, "and not what the schema says of it");
+        let error = services.write_tuples(call(), write(UpdateKind::Create, TUPLE, "new")).await.expect_err("refused");
+        assert_eq!(error.code, ErrorCode::InvalidSubjectType);
+        let again = services.write_schema(call(), schema(SCHEMA, "schema")).await.expect("it took effect");
+        assert_eq!(again, WriteReceipt { replayed: true, ..begin });
+        assert_ne!(services.read_schema(call()).await.expect("there").text.as_ref(), SCHEMA, "it was not brought back");
+
+        services.write_schema(call(), "definition user {}".to_owned()).await.expect("nothing is in the way");
+        let again = services.delete_tuples(call(), delete("delete", 1)).await.expect("it took effect");
+        assert_eq!((again.zookie, again.replayed), (deleted.zookie, true));
+        assert_eq!(register().await.expect("it took effect"), WriteReceipt { replayed: true, ..counted });
+        let before = node.applied();
+        services.delete_tuples(call(), delete("other", 1)).await.expect_err("no such type");
+        assert_eq!(node.applied(), before, "nothing was proposed");
+    }
+
+    #[tokio::test]
+    async fn a_write_that_is_judged_anew_keeps_its_key() {
+        let (node, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let larger = format!("{SCHEMA} definition folder {{ relation parent: user }}");
+        node.others.lock().push_back(schema_change(&node, &larger));
+        let create = write(UpdateKind::Create, TUPLE, "k");
+        let first = services.write_tuples(call(), create.clone()).await.expect("judged anew");
+        assert!(!first.replayed);
+        assert_eq!(services.write_tuples(call(), create).await.expect("the same").zookie, first.zookie);
+    }
+
+    #[tokio::test]
+    async fn what_was_refused_may_be_tried_again_under_its_key() {
+        let (node, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let filter = TupleFilter { resource_type: TypeName::new("group").ok(), ..TupleFilter::default() };
+        let preconditions = vec![Precondition { kind: PreconditionKind::MustMatch, filter }];
+        let guarded = WriteTuples { preconditions, ..write(UpdateKind::Create, TUPLE, "k") };
+        let error = services.write_tuples(call(), guarded.clone()).await.expect_err("no group");
+        assert_eq!(error.code, ErrorCode::PreconditionFailed);
+        services.write_tuples(call(), write(UpdateKind::Touch, "group:g#member@user:b", "g")).await.expect("valid");
+        let written = services.write_tuples(call(), guarded).await.expect("now it holds");
+        assert!(!written.replayed && written.zookie.revision == node.applied());
+    }
+
+    /// The digest of a request is the same in all versions: it may be repeated at a node with another one.
+    #[test]
+    fn the_digest_stays_what_it_is() {
+        let request = write(UpdateKind::Create, TUPLE, "k");
+        let asked = RepeatableWrite::Tuples { updates: &request.updates, preconditions: &[], metadata_json: "" };
+        let found = keyed(request.key.clone(), asked).expect("it has a key");
+        let hex: String = found.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, "624a8254ab39415098e287d5cb6c38d8ddf536a97723323fb350e5e919c7e1de");
+        assert_eq!(keyed(None, asked), None);
+    }
+}

@@ -1,0 +1,377 @@
+//! Lookups and expansion. A lookup streams its results in batches, all from one view. Each batch runs on the pool, and
+//! the next one begins when the reader has room. So a slow reader holds no thread, a reader that has gone ends the
+//! lookup after the current batch, and never more than a few batches are in memory. What needs next to no time is found
+//! before the first batch, on the thread that serves the request: see [`batches`].
+
+mod batches;
+
+use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::{
+    self, BatchContext, CancelToken, ExpandedTree, FoundResource, FoundSubject, LookupBudget, ResourceLookup,
+    ResourceQuestion, SubjectLookup, SubjectQuestion,
+};
+use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, SuspendedSubjects, Tuple, limits};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::TupleReader;
+use tokio::sync::mpsc;
+
+use crate::cursor::{Digest, LookupCursors, StreamPosition};
+use crate::read_context::QuestionState;
+use crate::request_digest::PagedRead;
+use crate::schema_cache::ReadySchema;
+use crate::tuples::validation;
+use crate::{Call, Consistency, Services};
+
+/// Batches that wait for the reader.
+pub(crate) const BATCHES_AHEAD: usize = 2;
+
+/// On which objects of a type does a subject have a permission?
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LookupResources {
+    /// The required freshness. Ignored if there is a cursor.
+    pub consistency: Consistency,
+    /// The question.
+    pub question: ResourceQuestion,
+    /// Parameters of caveats.
+    pub context: CaveatContext,
+    /// The most results to return; 0 for all.
+    pub limit: usize,
+    /// Continues after the result with this cursor, at the same state. All other fields must be unchanged.
+    pub cursor: Option<String>,
+    /// Relationships that count beside the stored ones, as in [`QuestionState`].
+    pub contextual: Vec<Tuple>,
+}
+
+/// A resource, and the cursor for what follows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResourceWithCursor {
+    /// Its id.
+    pub id: ObjectId,
+    /// Never a denial.
+    pub decision: Decision,
+    /// Opaque.
+    pub cursor: String,
+}
+
+/// The answer to a lookup of resources.
+#[derive(Debug)]
+pub struct ResourceStream {
+    /// The state that all results are about.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+    /// Each resource once. It ends after the last batch, or after an error. Dropping it ends the lookup.
+    pub batches: mpsc::Receiver<Result<Vec<ResourceWithCursor>, Error>>,
+}
+
+/// Which subjects of a kind have a permission on an object?
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LookupSubjects {
+    /// The required freshness.
+    pub consistency: Consistency,
+    /// The question.
+    pub question: SubjectQuestion,
+    /// Parameters of caveats.
+    pub context: CaveatContext,
+    /// Whether the results include `*`, which stands for every subject of its type, if it has the permission.
+    pub wildcards: bool,
+    /// Relationships that count beside the stored ones, as in [`QuestionState`].
+    pub contextual: Vec<Tuple>,
+}
+
+/// The answer to a lookup of subjects.
+#[derive(Debug)]
+pub struct SubjectStream {
+    /// The state that all results are about.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+    /// Each subject once. It ends after the last batch, or after an error. Dropping it ends the lookup.
+    pub batches: mpsc::Receiver<Result<Vec<FoundSubject>, Error>>,
+}
+
+/// The answer to an expansion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExpandAnswer {
+    /// The tree.
+    pub tree: ExpandedTree,
+    /// The state that it is based on.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+}
+
+impl LookupResources {
+    fn digest(&self, call: Call) -> Digest {
+        let ResourceQuestion { resource_type, permission, subject } = &self.question;
+        let names = [
+            resource_type.as_str(),
+            permission.as_str(),
+            subject.object.object_type.as_str(),
+            subject.object.object_id.as_str(),
+            subject.relation.as_ref().map_or("", RelationName::as_str),
+        ];
+        let (consistency, context, limit) = (&self.consistency, &self.context.to_string(), self.limit);
+        let digest = Digest::of(call.store, PagedRead::Resources { names, consistency, context, limit });
+        digest.under(call.version).at(call.past.at).with(&self.contextual)
+    }
+}
+
+impl Services {
+    /// Looks up resources.
+    pub async fn lookup_resources(&self, call: Call, request: LookupResources) -> Result<ResourceStream, Error> {
+        validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
+        let digest = request.digest(call);
+        let scope = AnswerTypes::Type(&request.question.resource_type);
+        let (basis, place) =
+            self.resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope).await?;
+        let basis = self.with_later_suspensions(call, basis).await?;
+        let basis = self.with_contextual(call, basis, &request.contextual).await?;
+        let (now, zookie, raised) = (basis.now, basis.zookie, basis.raised.clone());
+        let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
+        let LookupResources { question, context, limit, .. } = request;
+        let version = basis.version_of_list(&question.subject.object);
+        let check_context = basis.check_context(context);
+        let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
+            ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
+        };
+        // Results beyond the limit must not be judged.
+        let mut left = if limit == 0 { usize::MAX } else { limit };
+        let cursors = LookupCursors::new(zookie, digest, walked_at);
+        let next =
+            move |mut lookup: ResourceLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+                let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, left)? else { return Ok(None) };
+                left -= found.len();
+                let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {
+                    id,
+                    decision,
+                    cursor: cursors.after(position),
+                };
+                let batch = found.into_iter().map(with_cursor).collect();
+                Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
+            };
+        let advice = "continue after the last cursor";
+        let batches = self.stream_lookup(call, (basis, version), advice, begin, next).await?;
+        Ok(ResourceStream { zookie, raised, batches })
+    }
+
+    /// Looks up subjects.
+    pub async fn lookup_subjects(&self, call: Call, request: LookupSubjects) -> Result<SubjectStream, Error> {
+        let scope = AnswerTypes::Type(&request.question.resource.object_type);
+        let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
+        let basis = self.basis_of_question(call, state, scope).await?;
+        let (zookie, raised) = (basis.zookie, basis.raised.clone());
+        let LookupSubjects { question, context, wildcards, .. } = request;
+        let version = basis.version_of_list(&question.resource);
+        let mut check_context = basis.check_context(context);
+        if Mutant::SuspendedAreListed.is_on() {
+            check_context.suspended = SuspendedSubjects::NONE;
+        }
+        let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
+            SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)
+        };
+        let next =
+            move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+                let Some(mut batch) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
+                batch.retain(|found| wildcards || !found.id.is_wildcard());
+                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+            };
+        let batches = self.stream_lookup(call, (basis, version), "ask again", begin, next).await?;
+        Ok(SubjectStream { zookie, raised, batches })
+    }
+
+    /// Expands a permission on an object.
+    pub async fn expand(
+        &self,
+        call: Call,
+        state: impl Into<QuestionState<'_>>,
+        resource: ObjectRef,
+        permission: RelationName,
+    ) -> Result<ExpandAnswer, Error> {
+        let types = AnswerTypes::Type(&resource.object_type);
+        let basis = self.basis_of_question(call, state.into(), types).await?;
+        let (zookie, raised) = (basis.zookie, basis.raised.clone());
+        let expand = move |waiter: &CancelToken| {
+            let ready = basis.ready(basis.version_of_list(&resource))?;
+            let tuples = basis.view.tuples();
+            Ok(engine::expand(&ready.plan, &*tuples, &resource, &permission, basis.now, &basis.suspended, waiter)?)
+        };
+        Ok(ExpandAnswer { tree: self.pool.evaluate(call.deadline, expand).await?, zookie, raised })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_core::engine::CheckItem;
+    use quorate_core::model::{ErrorCode, Revision, SubjectRef, TypeName, UpdateKind};
+
+    use super::*;
+    use crate::testing::{SCHEMA, TestNode, call, key, update};
+    use crate::{Explain, ReadTuples, WriteTuples};
+
+    async fn with_tuples(texts: impl IntoIterator<Item = String>) -> (Arc<TestNode>, Arc<Services>) {
+        let (node, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let updates: Vec<_> = texts.into_iter().map(|text| update(UpdateKind::Touch, &text)).collect();
+        for updates in updates.chunks(limits::UPDATES_PER_WRITE) {
+            let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
+            services.write_tuples(call(), write).await.expect("valid");
+        }
+        (node, services)
+    }
+
+    fn documents_of(user: &str, limit: usize, cursor: Option<String>) -> LookupResources {
+        LookupResources {
+            consistency: Consistency::FullyConsistent,
+            question: ResourceQuestion {
+                resource_type: TypeName::new("document").expect("valid"),
+                permission: RelationName::new("view").expect("valid"),
+                subject: SubjectRef::new("user", user, "").expect("valid"),
+            },
+            context: CaveatContext::new(),
+            limit,
+            cursor,
+            contextual: Vec::new(),
+        }
+    }
+
+    async fn collect(mut stream: ResourceStream) -> Vec<ResourceWithCursor> {
+        let mut all = Vec::new();
+        while let Some(batch) = stream.batches.recv().await {
+            all.extend(batch.expect("answers"));
+        }
+        all
+    }
+
+    fn ids(found: &[ResourceWithCursor]) -> Vec<&str> {
+        found.iter().map(|found| found.id.as_str()).collect()
+    }
+
+    #[tokio::test]
+    async fn pages_are_about_the_state_of_the_first_and_repeat_nothing() {
+        let texts =
+            (0..5).flat_map(|n| [format!("document:v{n}#viewer@user:b"), format!("document:v{n}#owner@user:b")]);
+        let (_, services) = with_tuples(texts).await;
+        let whole = services.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid");
+        let whole = collect(whole).await;
+        let mut paged: Vec<ResourceWithCursor> = Vec::new();
+        let mut zookies = Vec::new();
+        loop {
+            let cursor = paged.last().map(|found| found.cursor.clone());
+            let page = services.lookup_resources(call(), documents_of("b", 2, cursor)).await.expect("valid");
+            zookies.push(page.zookie);
+            let page = collect(page).await;
+            if page.is_empty() {
+                break;
+            }
+            paged.extend(page);
+            // What is written between two pages is in neither.
+            let late = update(UpdateKind::Touch, &format!("document:a{}#viewer@user:b", paged.len()));
+            let write = WriteTuples { updates: vec![late], ..WriteTuples::default() };
+            services.write_tuples(call(), write).await.expect("valid");
+        }
+        assert_eq!(ids(&paged), ids(&whole));
+        assert_eq!(whole.len(), 5);
+        assert!(zookies.iter().all(|zookie| zookie.revision == zookies[0].revision));
+    }
+
+    #[tokio::test]
+    async fn a_cursor_holds_for_the_very_same_request_only() {
+        let (_, services) = with_tuples((0..3).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let page = services.lookup_resources(call(), documents_of("b", 2, None)).await.expect("valid");
+        let cursor = Some(collect(page).await.remove(0).cursor);
+        let read = ReadTuples {
+            consistency: Consistency::FullyConsistent,
+            filter: quorate_core::model::TupleFilter {
+                resource_type: TypeName::new("document").ok(),
+                ..Default::default()
+            },
+            limit: 2,
+            cursor: None,
+        };
+        let mut pages = services.read_tuples(call(), read.clone()).await.expect("valid").pages;
+        let of_a_read = pages.recv().await.expect("a page").expect("answers").remove(0).cursor;
+        for refused in [
+            documents_of("c", 2, cursor.clone()),
+            documents_of("b", 1, cursor.clone()),
+            documents_of("b", 2, Some(of_a_read)),
+            documents_of("b", 2, Some("?".to_owned())),
+        ] {
+            let error = services.lookup_resources(call(), refused).await.expect_err("another request");
+            assert_eq!(error.code, ErrorCode::InvalidCursor);
+        }
+        let error = services.read_tuples(call(), ReadTuples { cursor, ..read }).await.expect_err("another request");
+        assert_eq!(error.code, ErrorCode::InvalidCursor);
+        let too_many = documents_of("b", limits::LOOKUP_LIMIT + 1, None);
+        let error = services.lookup_resources(call(), too_many).await.expect_err("too many");
+        assert_eq!(error.code, ErrorCode::LimitTooLarge);
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_takes_nothing_holds_no_thread() {
+        let (_, services) = with_tuples((0..4000).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let mut slow = Vec::new();
+        for _ in 0..4 {
+            slow.push(services.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid"));
+        }
+        let key = key("document:v1#view@user:b");
+        let item = CheckItem {
+            resource: key.resource,
+            permission: key.relation,
+            subject: key.subject,
+            context: CaveatContext::new(),
+        };
+        services.check(call(), &Consistency::FullyConsistent, item, Explain::No).await.expect("a thread is free");
+        for stream in slow {
+            assert_eq!(collect(stream).await.len(), 4000);
+        }
+    }
+
+    #[tokio::test]
+    async fn subjects_and_trees_say_which_state_they_are_about() {
+        let (node, services) = with_tuples(
+            ["document:a#viewer@user:*", "document:a#viewer@user:b", "document:a#owner@user:c"].map(str::to_owned),
+        )
+        .await;
+        let question = |permission: &str| SubjectQuestion {
+            resource: key("document:a#view@user:x").resource,
+            permission: RelationName::new(permission).expect("valid"),
+            subject_type: TypeName::new("user").expect("valid"),
+            subject_relation: None,
+        };
+        let lookup = |permission, wildcards| LookupSubjects {
+            consistency: Consistency::FullyConsistent,
+            question: question(permission),
+            context: CaveatContext::new(),
+            wildcards,
+            contextual: Vec::new(),
+        };
+        let mut latest = None;
+        for (wildcards, expected) in [(true, &["*", "b", "c"][..]), (false, &["b", "c"])] {
+            let mut answer = services.lookup_subjects(call(), lookup("view", wildcards)).await.expect("valid");
+            let mut found = Vec::new();
+            while let Some(batch) = answer.batches.recv().await {
+                found.extend(batch.expect("answers").into_iter().map(|found| found.id.to_string()));
+            }
+            found.sort();
+            assert_eq!(found, expected);
+            assert_eq!(answer.zookie.revision, node.applied());
+            latest = Some(answer.zookie);
+        }
+        let error = services.lookup_subjects(call(), lookup("absent", true)).await.expect_err("no such permission");
+        assert_eq!(error.code, ErrorCode::UnknownRelation);
+
+        let before = Zookie { revision: Revision::new(node.applied().index() - 1), ..latest.expect("asked") };
+        let resource = || question("view").resource;
+        let exactly = Consistency::AtExactSnapshot(before.encode());
+        for (consistency, subjects) in [(exactly, 0), (Consistency::FullyConsistent, 2)] {
+            let viewer = RelationName::new("viewer").expect("valid");
+            let answer = services.expand(call(), &consistency, resource(), viewer).await.expect("valid");
+            let quorate_core::engine::ExpandedBody::Subjects(found) = answer.tree.body else { panic!("a leaf") };
+            assert_eq!(found.len(), subjects);
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! How a lookup gets on: what needs next to no time is found where the request arrived, and the rest on the pool.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_consistency::ViewSource;
+use quorate_core::engine::{BatchContext, CancelToken, LookupBudget, LookupError};
+use quorate_core::model::{Error, TimestampMs};
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::telemetry::part_of_trace;
+use quorate_storage::store::{ReadView, StorageTier, TupleReader};
+use tokio::sync::mpsc;
+
+use super::BATCHES_AHEAD;
+use crate::evaluation_pool::EvaluationPool;
+use crate::read_context::{ReadContext, SchemaChoice};
+use crate::schema_cache::ReadySchema;
+use crate::stream_sender::{StreamError, StreamSender};
+use crate::{Call, Services};
+
+/// The longest time that a lookup takes on a network thread.
+const AT_ONCE: Duration = Duration::from_micros(300);
+/// The longest schema for which a lookup begins there: it looks at all that leads to the permission.
+const AT_ONCE_SCHEMA_BYTES: usize = 32 << 10;
+
+/// A lookup that began where its request arrived.
+struct InlineLookup<T, L, N> {
+    ready: Arc<ReadySchema>,
+    found: Vec<T>,
+    /// What it continues with, if there may be more.
+    left: Option<(L, N)>,
+}
+
+impl Services {
+    /// Streams the results of a lookup. `begin` can be called twice.
+    pub(super) async fn stream_lookup<T, L, B, N>(
+        &self,
+        call: Call,
+        (basis, version): (ReadContext, SchemaChoice),
+        advice: &'static str,
+        begin: B,
+        next: N,
+    ) -> Result<mpsc::Receiver<Result<Vec<T>, Error>>, Error>
+    where
+        T: Send + 'static,
+        L: Send + 'static,
+        B: Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError> + Send + 'static,
+        N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>
+            + Clone
+            + Send
+            + 'static,
+    {
+        let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.stream_terms(call, advice));
+        let begun = self.begin_at_once(call, (&basis, version), &begin, next.clone());
+        let (progress, lookup, next) = match begun {
+            Some(InlineLookup { ready, found, left }) => {
+                let sent = send(&outlet, found).await;
+                let Some((lookup, next)) = left.filter(|_| sent.is_ok()) else {
+                    outlet.end(sent);
+                    return Ok(batches);
+                };
+                // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
+                self.pool.run(call.deadline, || Ok(())).await?;
+                (self.progress(call, basis.view, ready)?, lookup, next)
+            }
+            None => {
+                let begin = move |ready: &ReadySchema| begin(ready, LookupBudget::default());
+                let (progress, lookup) = self.begin_lookup(call, (basis, version), begin).await?;
+                (progress, lookup, next)
+            }
+        };
+        tokio::spawn(progress.run(outlet, lookup, next));
+        Ok(batches)
+    }
+
+    /// Finds the first results, if that needs next to no time, no disk, and little stack. Most lookups have few, and are
+    /// complete then. All other cases, errors included, are left to the pool.
+    fn begin_at_once<T, L, N>(
+        &self,
+        call: Call,
+        (basis, version): (&ReadContext, SchemaChoice),
+        begin: impl Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError>,
+        mut next: N,
+    ) -> Option<InlineLookup<T, L, N>>
+    where
+        N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>,
+    {
+        if !self.pool.has_time() || monotonic() >= call.deadline {
+            return None;
+        }
+        let ready = basis.ready_at_hand(version).filter(|ready| ready.text.len() <= AT_ONCE_SCHEMA_BYTES)?;
+        let turn = BatchContext { now: call.past.at.unwrap_or(self.views().ok()?.now()), ..BatchContext::default() };
+        let bounds = LookupBudget { brief_until: Some(Instant::now() + AT_ONCE), ..LookupBudget::default() };
+        let look_up = || {
+            let lookup = begin(&ready, bounds)?;
+            next(lookup, &ready, &*basis.view.reader(StorageTier::Memory), &turn)
+        };
+        let batch = part_of_trace!("evaluate").in_scope(|| catch_unwind(AssertUnwindSafe(look_up))).ok()?.ok()?;
+        let (found, left) = batch.unwrap_or_default();
+        Some(InlineLookup { ready, found, left: left.map(|lookup| (lookup, next)) })
+    }
+
+    /// Checks the question of a lookup, and returns what the lookup continues with.
+    pub(crate) async fn begin_lookup<L: Send + 'static>(
+        &self,
+        call: Call,
+        (basis, version): (ReadContext, SchemaChoice),
+        begin: impl FnOnce(&ReadySchema) -> Result<L, LookupError> + Send + 'static,
+    ) -> Result<(BatchRunner, L), Error> {
+        let view = Arc::clone(&basis.view);
+        let begin = move || {
+            let ready = basis.ready(version)?;
+            let lookup = begin(&ready)?;
+            Ok((ready, lookup))
+        };
+        let (ready, lookup) = self.pool.run(call.deadline, begin).await?;
+        Ok((self.progress(call, view, ready)?, lookup))
+    }
+
+    fn progress(&self, call: Call, view: Arc<dyn ReadView>, ready: Arc<ReadySchema>) -> Result<BatchRunner, Error> {
+        Ok(BatchRunner {
+            pool: self.pool.clone(),
+            batch_timeout: self.limits.request_timeout,
+            views: Arc::clone(self.views()?),
+            at: call.past.at,
+            view,
+            ready,
+        })
+    }
+}
+
+/// The parts that the batches of a lookup share.
+pub(crate) struct BatchRunner {
+    pool: EvaluationPool,
+    batch_timeout: Duration,
+    /// Provides the time. What has expired when a batch is made does not count in it.
+    views: Arc<dyn ViewSource>,
+    /// The time that counts instead, if the lookup is about one.
+    at: Option<TimestampMs>,
+    view: Arc<dyn ReadView>,
+    ready: Arc<ReadySchema>,
+}
+
+/// The results of a batch, and the lookup if it may have more.
+type Batch<T, L> = Option<(Vec<T>, Option<L>)>;
+
+impl BatchRunner {
+    /// Runs the lookup batch by batch and sends the results.
+    pub(crate) async fn run<T, L, N>(self, batches: StreamSender<Vec<T>>, lookup: L, next: N)
+    where
+        T: Send + 'static,
+        L: Send + 'static,
+        N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
+    {
+        let ended = self.look_up(&batches, lookup, next).await;
+        batches.end(ended);
+    }
+
+    async fn look_up<T, L, N>(&self, batches: &StreamSender<Vec<T>>, lookup: L, next: N) -> Result<(), StreamError>
+    where
+        T: Send + 'static,
+        L: Send + 'static,
+        N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
+    {
+        let mut under_way = Some((lookup, next));
+        while let Some((lookup, mut next)) = under_way.take() {
+            let room = batches.room().await?;
+            let (view, ready) = (Arc::clone(&self.view), Arc::clone(&self.ready));
+            let (views, at) = (Arc::clone(&self.views), self.at);
+            let work = move |waiter: &CancelToken| {
+                let turn = BatchContext { now: at.unwrap_or_else(|| views.now()), waiter: waiter.clone() };
+                let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
+                Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)))))
+            };
+            let batch = batches.while_read(self.pool.go_on(batches.step(self.batch_timeout), work)).await?;
+            let Some((found, left)) = batch else { return Ok(()) };
+            if !found.is_empty() {
+                room.send(found);
+            }
+            under_way = left;
+        }
+        Ok(())
+    }
+}
+
+/// Sends what was found before the stream began.
+async fn send<T>(batches: &StreamSender<Vec<T>>, found: Vec<T>) -> Result<(), StreamError> {
+    if !found.is_empty() {
+        batches.room().await?.send(found);
+    }
+    Ok(())
+}

@@ -1,0 +1,272 @@
+//! The changes to relationships, in the order of the log and without gaps.
+//!
+//! A new reader gets all changes since the store's creation, if history goes back that far; otherwise the current
+//! relationships as if just written, and then what follows. So the changes always add up to the relationships. Whoever
+//! asks for those since a time gets all of them, or an error.
+
+use std::sync::Arc;
+
+use quorate_consistency::{ChangeSource, Requirement};
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{
+    Error, ErrorCode, Qualifiers, Revision, StoreId, TimestampMs, Tuple, TupleFilter, TupleKey, TypeName, UpdateKind,
+};
+use quorate_storage::store::TupleRow;
+
+use super::read::{rows, write_time};
+use super::{Openfga, OpenfgaError, Page};
+use crate::Call;
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::read_context::ReadContext;
+use crate::request_digest::PagedRead;
+
+/// Transactions that are read at once.
+const AT_ONCE: usize = 64;
+/// The cursor at the end stays the same for this many log entries, whatever store they are about, since clients
+/// recognize the end by a repeated cursor. Then it is renewed, so that it does not expire with history.
+const RENEWED_AFTER: u64 = 1000;
+/// How often the begin of history is searched at most, if it keeps moving meanwhile.
+const ATTEMPTS: usize = 5;
+
+/// A request for changes.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReadChanges {
+    /// Only changes to objects of this type.
+    pub object_type: Option<TypeName>,
+    /// Only changes from this time on; ignored if there is a cursor.
+    pub start: Option<TimestampMs>,
+    /// The position to continue at; empty to begin.
+    pub cursor: String,
+    /// The most changes to return.
+    pub most: usize,
+}
+
+/// A relationship that was written or deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// The relationship; without its condition if it was deleted.
+    pub tuple: Tuple,
+    /// Whether it was deleted.
+    pub deleted: bool,
+    /// When it was written or deleted.
+    pub at: TimestampMs,
+}
+
+/// The changes that a request asks for.
+struct Changelog {
+    source: Arc<dyn ChangeSource>,
+    store: StoreId,
+    object_type: Option<TypeName>,
+    most: usize,
+    /// The entry that created the store.
+    begin: Revision,
+    created_at: TimestampMs,
+}
+
+/// All changes up to `through` were reported, and `told` updates of the next transaction.
+#[derive(Debug, Clone, Copy)]
+struct ChangePosition {
+    through: Revision,
+    told: u64,
+}
+
+/// The changes, the state that they lead to, and the position to continue at.
+type ChangeBatch = (Vec<Change>, Revision, StreamPosition);
+
+/// The changes since a time, or until when changes have expired if some of them have.
+type ChangesSince = Result<ChangeBatch, TimestampMs>;
+
+/// The position at which to begin.
+enum ChangesStart {
+    /// The beginning, or a time.
+    Start(Option<TimestampMs>),
+    /// After this relationship, in the state at which the reader began.
+    State(TupleKey),
+    Changes(ChangePosition),
+}
+
+impl Openfga<'_> {
+    /// Returns changes, and the cursor to continue with. At the end, the cursor stays valid and leads to later changes.
+    pub async fn read_changes(self, call: Call, asked: ReadChanges) -> Result<Page<Change>, OpenfgaError> {
+        let ReadChanges { object_type, start, cursor, most } = asked;
+        let of_type = object_type.as_ref().map(TypeName::as_str);
+        let (lineage, digest) =
+            (self.0.lineage()?, Digest::of(call.store, PagedRead::Changes { object_type: of_type }));
+        // Clients must see their own writes.
+        let (mut state, mut from) = (Requirement::FullyConsistent, ChangesStart::Start(start));
+        if !cursor.is_empty() {
+            let cursor = Cursor::decode(&cursor)?;
+            if cursor.lineage == lineage && cursor.digest != digest && self.is_of_changes(call, cursor.digest).await? {
+                return Err(OpenfgaError::CursorOfAnotherType);
+            }
+            cursor.belongs(lineage, digest)?;
+            from = match cursor.after {
+                StreamPosition::Changes { told } => {
+                    ChangesStart::Changes(ChangePosition { through: cursor.revision, told })
+                }
+                after => {
+                    state = Requirement::AtExactSnapshot(cursor.revision);
+                    ChangesStart::State(after.tuple()?)
+                }
+            };
+        }
+        let basis = self.0.basis(call, state).await.map_err(expired)?;
+        let store = self.0.views()?.directory().store(call.store).map_err(Error::from)?;
+        let log = Changelog {
+            source: self.0.changes()?,
+            store: call.store,
+            object_type,
+            most,
+            begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
+            created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
+        };
+        let tell = move |waiter: &CancelToken| log.tell(from, &basis, waiter);
+        let told = self.0.pool.evaluate(call.deadline, tell).await.map_err(expired)?;
+        let (items, through, after) = told.map_err(|until| OpenfgaError::StartExpired { until })?;
+        let next = Cursor { lineage, revision: through, digest, after };
+        Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })
+    }
+
+    /// Whether a cursor with this digest belongs to changes of the same store, to all or to those of one type.
+    async fn is_of_changes(self, call: Call, digest: Digest) -> Result<bool, OpenfgaError> {
+        let is_of = |object_type: Option<&str>| digest == Digest::of(call.store, PagedRead::Changes { object_type });
+        if is_of(None) {
+            return Ok(true);
+        }
+        match self.settle_at(call, Requirement::MinimizeLatency, None).await {
+            Ok(settled) => Ok(settled.ready.schema().definitions.keys().any(|name| is_of(Some(name.as_str())))),
+            Err(OpenfgaError::NoModel(_)) => Ok(false),
+            Err(problem) => Err(problem),
+        }
+    }
+}
+
+/// The cursor of an answer: that of the request, if nothing has happened since.
+fn next_of(asked: String, next: Cursor, is_end: bool) -> String {
+    let is_recent = |asked: Cursor| {
+        matches!(asked.after, StreamPosition::Changes { .. })
+            && next.revision.index().saturating_sub(asked.revision.index()) < RENEWED_AFTER
+    };
+    let stays = is_end && Cursor::decode(&asked).is_ok_and(is_recent);
+    if stays { asked } else { next.encode() }
+}
+
+/// Only a cursor can name a state that has expired from history.
+fn expired(error: Error) -> OpenfgaError {
+    if error.code == ErrorCode::RevisionExpired { OpenfgaError::CursorExpired } else { error.into() }
+}
+
+impl Changelog {
+    /// The changes after `from`, and the position to continue at.
+    fn tell(&self, from: ChangesStart, basis: &ReadContext, waiter: &CancelToken) -> Result<ChangesSince, Error> {
+        match from {
+            ChangesStart::State(after) => self.state(basis, Some(after), waiter).map(Ok),
+            ChangesStart::Changes(place) => self.read(place, None, waiter).map(Ok),
+            ChangesStart::Start(start) => {
+                for _ in 0..ATTEMPTS {
+                    match self.since(start, basis, waiter) {
+                        Err(error) if error.code == ErrorCode::RevisionExpired => {}
+                        told => return told,
+                    }
+                }
+                Err(Error::new(ErrorCode::Unavailable, "history is being removed faster than it is read; try again"))
+            }
+        }
+    }
+
+    /// All changes since `start`, or since the creation of the store; `RevisionExpired` if history moves meanwhile.
+    fn since(
+        &self,
+        start: Option<TimestampMs>,
+        basis: &ReadContext,
+        waiter: &CancelToken,
+    ) -> Result<ChangesSince, Error> {
+        if self.is_readable(self.begin) {
+            return self.read(ChangePosition { through: self.begin, told: 0 }, start, waiter).map(Ok);
+        }
+        let Some(since) = start else { return self.state(basis, None, waiter).map(Ok) };
+        // Searched first: what expires after that makes the read fail, or concerns nothing that it returns.
+        let oldest = self.oldest(basis.zookie.revision);
+        let until = self.source.expired_until(self.store)?;
+        if until >= since { Ok(Err(until)) } else { self.read(oldest, start, waiter).map(Ok) }
+    }
+
+    /// The current relationships, as if they had just been written.
+    fn state(&self, basis: &ReadContext, after: Option<TupleKey>, waiter: &CancelToken) -> Result<ChangeBatch, Error> {
+        let filter = TupleFilter { resource_type: self.object_type.clone(), ..TupleFilter::default() };
+        let (rows, more) = rows(basis, &filter, after, self.most, waiter)?;
+        let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
+        let written = |row: TupleRow| {
+            let at = write_time(basis, &row, self.created_at)?;
+            Ok::<_, Error>(Change { deleted: false, at, tuple: row.tuple })
+        };
+        let items = rows.into_iter().map(written).collect::<Result<_, _>>()?;
+        Ok((items, basis.zookie.revision, last.map_or(StreamPosition::Changes { told: 0 }, StreamPosition::Tuple)))
+    }
+
+    /// Whether the changes after `after` can be read.
+    fn is_readable(&self, after: Revision) -> bool {
+        // Cheap: only reads the changes of one store, up to the first one.
+        self.source.changes(self.store, after, 1).is_ok()
+    }
+
+    /// Finds the first readable state by bisection: all later ones are readable, too.
+    fn oldest(&self, latest: Revision) -> ChangePosition {
+        let (mut expired, mut readable) = (self.begin.index(), latest.index());
+        while readable - expired > 1 {
+            let middle = expired + (readable - expired) / 2;
+            if self.is_readable(Revision::new(middle)) { readable = middle } else { expired = middle }
+        }
+        ChangePosition { through: Revision::new(readable), told: 0 }
+    }
+
+    fn read(
+        &self,
+        mut place: ChangePosition,
+        start: Option<TimestampMs>,
+        waiter: &CancelToken,
+    ) -> Result<ChangeBatch, Error> {
+        let batch = |items, ChangePosition { through, told }| (items, through, StreamPosition::Changes { told });
+        let (mut items, mut time) = (Vec::new(), self.created_at);
+        while waiter.waits() {
+            let part = self.source.changes(self.store, place.through, AT_ONCE)?;
+            for (at, (revision, record)) in part.records.iter().enumerate() {
+                let known = record.written_at();
+                // Earlier writes with metadata of their own have no time. They happened before the next change that has
+                // one, and a reader must miss none that may have happened since `start`.
+                let next = || part.records[at + 1..].iter().find_map(|(_, later)| later.written_at());
+                let is_late = start.is_none_or(|start| known.or_else(next).is_none_or(|time| time >= start));
+                time = known.unwrap_or_else(|| time.max(start.filter(|_| is_late).unwrap_or_default()));
+                for update in record.updates.iter().skip(usize::try_from(place.told).unwrap_or(usize::MAX)) {
+                    if items.len() == self.most {
+                        return Ok(batch(items, place));
+                    }
+                    place.told += 1;
+                    let key = &update.tuple.key;
+                    if is_late && self.object_type.as_ref().is_none_or(|wanted| *wanted == key.resource.object_type) {
+                        items.push(change(&update.tuple, update.kind, time));
+                    }
+                }
+                place = ChangePosition { through: *revision, told: 0 };
+            }
+            if part.records.is_empty() {
+                place = ChangePosition { through: place.through.max(part.through), told: 0 };
+                break;
+            }
+        }
+        // If time runs out, the next request continues.
+        Ok(batch(items, place))
+    }
+}
+
+fn change(tuple: &Tuple, kind: UpdateKind, at: TimestampMs) -> Change {
+    match kind {
+        UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
+            Change { tuple: tuple.clone(), deleted: false, at }
+        }
+        UpdateKind::Delete => {
+            let tuple = Tuple { key: tuple.key.clone(), qualifiers: Qualifiers::default() };
+            Change { tuple, deleted: true, at }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The use cases of OpenFGA's clients, for stores in its language. Models are never removed. A request names one or is
+//! judged by the latest, and stored relationships count as far as that model accepts them.
+//!
+//! `model_context` determines the read context of an answer, and `validation` checks names and relationships against a model; the other
+//! files are the use cases. The caller has split the texts of the protocol into names. The log index orders everything:
+//! models and changes have the index of the entry that wrote them.
+//!
+//! # Which state answers
+//!
+//! Clients hold no token, may reach another node each time, and must see their own writes. No staleness bound ensures
+//! that, so [`CONSISTENCY`] asks for all that was acknowledged before the request began. That costs a confirmation by
+//! the leader, shared by all requests that wait for it. Clients can ask for less, or send the zookie of a write.
+
+mod changes;
+mod check;
+mod error;
+mod expand;
+mod lists;
+mod model_context;
+mod models;
+mod read;
+#[cfg(test)]
+mod schema_tests;
+mod stores;
+#[cfg(test)]
+mod tests;
+mod validation;
+mod write;
+
+pub use changes::{Change, ReadChanges};
+pub use error::OpenfgaError;
+pub use expand::{Tree, TreeBody};
+pub(super) use models::{in_words, to_stored};
+use quorate_consistency::Zookie;
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{ModelUlid, Tuple, TupleKey};
+pub use quorate_storage::store::{StoredModel, StoredSchema};
+pub use read::Read;
+pub(super) use read::rows;
+pub use stores::{ListStores, Store};
+pub use write::Write;
+
+use super::{Consistency, Services};
+
+/// The default consistency: everything acknowledged before the request began.
+pub const CONSISTENCY: Consistency = Consistency::FullyConsistent;
+
+/// The use cases of OpenFGA's clients, based on [`Services`].
+#[derive(Clone, Copy)]
+pub struct Openfga<'s>(&'s Services);
+
+impl Services {
+    /// The use cases of OpenFGA's clients.
+    #[must_use]
+    pub fn openfga(&self) -> Openfga<'_> {
+        Openfga(self)
+    }
+}
+
+/// The terms on which a question is answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryOptions {
+    /// The model; `None` for the latest.
+    pub model: Option<ModelUlid>,
+    /// The required freshness.
+    pub consistency: Consistency,
+    /// Relationships that count for this question alone.
+    pub contextual: Vec<Tuple>,
+    /// Parameters of conditions.
+    pub context: CaveatContext,
+}
+
+impl Default for QueryOptions {
+    fn default() -> Self {
+        Self { model: None, consistency: CONSISTENCY, contextual: Vec::new(), context: CaveatContext::new() }
+    }
+}
+
+/// An answer, with the model and the state that it is based on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ModelAnswer<T> {
+    /// The answer.
+    pub value: T,
+    /// The model.
+    pub model: ModelUlid,
+    /// The state.
+    pub zookie: Zookie,
+}
+
+/// One question of many, each with its own context.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckQuery {
+    /// The relationship to check.
+    pub key: TupleKey,
+    /// Relationships that count for this question alone.
+    pub contextual: Vec<Tuple>,
+    /// Parameters of conditions.
+    pub context: CaveatContext,
+}
+
+/// A part of a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page<T> {
+    /// The items, in order.
+    pub items: Vec<T>,
+    /// The position to continue at; empty at the end.
+    pub cursor: String,
+}
+
+/// A part of a list that continues after its last item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListPage<T> {
+    /// The items, in order.
+    pub items: Vec<T>,
+    /// Whether there are more.
+    pub more: bool,
+}

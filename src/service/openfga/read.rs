@@ -1,0 +1,111 @@
+//! Reads by filter: the stored relationships, whether a model accepts them or not.
+
+use std::ops::ControlFlow;
+
+use quorate_consistency::{AnswerTypes, Requirement};
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{Error, ErrorCode, StoreId, TimestampMs, Tuple, TupleFilter, TupleKey};
+use quorate_storage::store::TupleRow;
+
+use super::{Openfga, OpenfgaError, Page};
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::read_context::ReadContext;
+use crate::request_digest::PagedRead;
+use crate::{Call, Consistency};
+
+/// Rows that are read between two checks whether anyone still waits.
+const ROWS_AT_ONCE: usize = 50_000;
+
+/// A read of the relationships that match a filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Read {
+    /// The required freshness; ignored if there is a cursor.
+    pub consistency: Consistency,
+    /// The filter.
+    pub filter: TupleFilter,
+    /// The position to continue at; empty to begin.
+    pub cursor: String,
+    /// The most relationships to return.
+    pub most: usize,
+}
+
+impl Openfga<'_> {
+    /// Relationships with the times at which they were written, in the order of the store. All pages read the state of
+    /// the first, or the latest state once that one has expired from history.
+    pub async fn read(self, call: Call, read: Read) -> Result<Page<(Tuple, TimestampMs)>, OpenfgaError> {
+        let Read { consistency, filter, cursor, most } = read;
+        let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) });
+        let (basis, after) = match cursor.as_str() {
+            "" => {
+                let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
+                (self.0.basis_about(call, &consistency, scope).await?, None)
+            }
+            token => {
+                let cursor = Cursor::decode(token)?;
+                cursor.belongs(self.0.lineage()?, digest)?;
+                let basis = self.0.basis(call, Requirement::AtExactSnapshot(cursor.revision)).await;
+                let basis = match basis {
+                    Err(error) if error.code == ErrorCode::RevisionExpired => {
+                        self.0.basis(call, Requirement::FullyConsistent).await?
+                    }
+                    basis => basis?,
+                };
+                (basis, Some(cursor.after.tuple()?))
+            }
+        };
+        let (zookie, created_at) = (basis.zookie, self.created_at(call.store)?);
+        let look = move |waiter: &CancelToken| {
+            let (rows, more) = rows(&basis, &filter, after, most, waiter)?;
+            let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
+            let dated = |row: TupleRow| Ok::<_, Error>((write_time(&basis, &row, created_at)?, row.tuple));
+            let items = rows.into_iter().map(|row| dated(row).map(|(time, tuple)| (tuple, time)));
+            Ok((items.collect::<Result<_, _>>()?, last))
+        };
+        let (items, last) = self.0.pool.evaluate(call.deadline, look).await?;
+        let next = last.map(|last| Cursor::after(zookie, digest, StreamPosition::Tuple(last)).encode());
+        Ok(Page { items, cursor: next.unwrap_or_default() })
+    }
+
+    /// When the store was created.
+    pub(super) fn created_at(self, store: StoreId) -> Result<TimestampMs, Error> {
+        let found = self.0.views()?.directory().store(store)?;
+        Ok(found.map(|store| store.ulid.time()).unwrap_or_default())
+    }
+}
+
+/// When a relationship was written. Times that were forgotten before the cluster began to keep them are lost: they show
+/// as the time at which the store was created.
+pub(super) fn write_time(basis: &ReadContext, row: &TupleRow, created_at: TimestampMs) -> Result<TimestampMs, Error> {
+    Ok(basis.view.metadata().write_time(&row.tuple.key, row.written_at)?.unwrap_or(created_at))
+}
+
+/// At most `most` rows after `after` that match and have not expired, and whether there are more.
+pub(crate) fn rows(
+    basis: &ReadContext,
+    filter: &TupleFilter,
+    mut after: Option<TupleKey>,
+    most: usize,
+    waiter: &CancelToken,
+) -> Result<(Vec<TupleRow>, bool), Error> {
+    let mut rows: Vec<TupleRow> = Vec::new();
+    loop {
+        let passed = basis.view.tuples().scan_some(filter, after.as_ref(), ROWS_AT_ONCE, &mut |row| {
+            if !row.tuple.qualifiers.expired(basis.now) {
+                rows.push(row);
+            }
+            if rows.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        if rows.len() > most || passed.is_none() {
+            let more = rows.len() > most;
+            rows.truncate(most);
+            return Ok((rows, more));
+        }
+        if !waiter.waits() {
+            return Err(Error::new(
+                ErrorCode::DeadlineExceeded,
+                "the deadline passed during the read; narrow the filter",
+            ));
+        }
+        after = passed;
+    }
+}

@@ -1,0 +1,131 @@
+//! Stores of this language. Several may have the same display name, with spaces in it; beside that, each has a unique
+//! name for operators.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use quorate_consistency::Requirement;
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{
+    Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, TimestampMs,
+};
+use quorate_raft::{CreateStore, CreateStoreRefusal, OpenfgaChange};
+use rand::random;
+
+use super::{ListPage, Openfga, OpenfgaError};
+use crate::Call;
+use crate::idempotency::settled;
+
+/// Stores that are read at once.
+const AT_ONCE: usize = 1000;
+
+/// A store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Store {
+    /// Its id in calls.
+    pub id: StoreId,
+    /// Its permanent id.
+    pub ulid: StoreUlid,
+    /// Its display name.
+    pub name: String,
+    /// When it was created.
+    pub created_at: TimestampMs,
+}
+
+/// Which stores to list.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ListStores {
+    /// Only stores after this one, in the order of their ids.
+    pub after: Option<StoreUlid>,
+    /// Only stores with this display name.
+    pub name: Option<String>,
+    /// The most stores to return.
+    pub most: usize,
+}
+
+impl From<StoreRecord> for Store {
+    fn from(StoreRecord { id, ulid, name, label, .. }: StoreRecord) -> Self {
+        let name = if label.is_empty() { name.to_string() } else { label };
+        Self { id, ulid, name, created_at: ulid.time() }
+    }
+}
+
+impl Openfga<'_> {
+    /// Creates a store. `id` can be the id that it has elsewhere. `name` also becomes its unique name for operators, if
+    /// it is valid as one and not taken. If a store with this id and name already exists, the call succeeds.
+    pub async fn create_store(self, call: Call, name: String, id: Option<StoreUlid>) -> Result<Store, OpenfgaError> {
+        self.0.require_level_of(call, Language::Openfga).await?;
+        let ulid = id.unwrap_or(StoreUlid::new(self.0.views()?.now(), random()));
+        let own = StoreName::new(&format!("fga-{}", ulid.to_string().to_lowercase())).map_err(Error::from)?;
+        let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];
+        for (called, label) in names {
+            let Some(called) = called else { continue };
+            let create = CreateStore { ulid, name: called, language: Language::Openfga };
+            let change = OpenfgaChange::CreateStore { create, label };
+            let created = settled::<CreateStore>(self.0.propose(call, change.into()).await?)?;
+            match created.outcome {
+                Ok(id) => {
+                    self.0.written(id, created.revision, created.repeated)?;
+                    return Ok(Store { id, ulid, name, created_at: ulid.time() });
+                }
+                Err(CreateStoreRefusal::Exists) => {}
+                Err(CreateStoreRefusal::TooMany { limit }) => {
+                    let message =
+                        format!("no store was created: the limit of {limit} stores is reached; delete one first");
+                    return Err(Error::new(ErrorCode::ResourceExhausted, message).into());
+                }
+            }
+        }
+        match self.find_store(ulid, call.deadline).await {
+            Ok(store) if store.name == name => Ok(store),
+            _ => Err(OpenfgaError::Conflict(format!("no store was created: another one has the id {ulid}"))),
+        }
+    }
+
+    /// Finds the store with this id. A store of another language does not count.
+    pub async fn find_store(self, ulid: StoreUlid, deadline: Instant) -> Result<Store, OpenfgaError> {
+        // This node may not know of a deletion yet.
+        self.0.views()?.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
+        let found = self.0.find_store(&StoreRef::Ulid(ulid), deadline).await?;
+        if found.language == Language::Openfga { Ok(found.into()) } else { Err(OpenfgaError::StoreNotFound) }
+    }
+
+    /// Stores in the order of their ids.
+    pub async fn list_stores(self, call: Call, list: ListStores) -> Result<ListPage<Store>, OpenfgaError> {
+        let views = Arc::clone(self.0.views()?);
+        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
+        let look = move |waiter: &CancelToken| {
+            let ListStores { mut after, name, most } = list;
+            let is_meant = |store: &StoreRecord| {
+                let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
+                store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
+            };
+            let mut items: Vec<Store> = Vec::new();
+            while waiter.waits() {
+                let part = views.directory().list_stores_by_id(after, AT_ONCE)?;
+                let is_last = part.len() < AT_ONCE;
+                after = part.last().map(|store| store.ulid);
+                items.extend(part.into_iter().filter(is_meant).map(Store::from));
+                if items.len() > most || is_last {
+                    let more = items.len() > most;
+                    items.truncate(most);
+                    return Ok(ListPage { items, more });
+                }
+            }
+            Err(Error::new(ErrorCode::DeadlineExceeded, "the deadline passed while the stores were listed"))
+        };
+        Ok(self.0.pool.evaluate(call.deadline, look).await?)
+    }
+
+    /// Deletes a store with all its content. Does nothing if there is none.
+    pub async fn delete_store(self, call: Call, ulid: StoreUlid) -> Result<(), OpenfgaError> {
+        let deleted = match self.find_store(ulid, call.deadline).await {
+            Ok(_) => self.0.delete_store(call, &StoreRef::Ulid(ulid)).await.map(drop).map_err(OpenfgaError::from),
+            Err(problem) => Err(problem),
+        };
+        match deleted {
+            Err(OpenfgaError::StoreNotFound) => Ok(()),
+            deleted => deleted,
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Writes: judged by a model here, and by the stored relationships where the log is applied.
+//!
+//! A named model never changes, so a judgement by it stays valid. If the latest model is used, apply refuses the write
+//! when a later one came in between; then the write is judged again.
+
+use foldhash::{HashSet, HashSetExt as _};
+use quorate_consistency::Requirement;
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{
+    Error, ErrorCode, IdempotencyKey, ModelUlid, Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
+};
+use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
+
+use super::error::{FAILED, shown};
+use super::{Openfga, OpenfgaError, validation};
+use crate::idempotency::{Precheck, keyed};
+use crate::request_digest::RepeatableWrite;
+use crate::tuples::validation::owned;
+use crate::{Call, WriteReceipt};
+
+/// Limit of written and deleted relationships together.
+const TUPLES: usize = 100;
+/// How often a write is judged at most, if later models keep coming in between.
+const ATTEMPTS: usize = 5;
+
+/// Changes to relationships, all or nothing. The deletions come first.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Write {
+    /// The model that must accept the written relationships; `None` for the latest. Deletions are not judged.
+    pub model: Option<ModelUlid>,
+    /// The relationships to delete.
+    pub deletes: Vec<TupleKey>,
+    /// The relationships to write.
+    pub writes: Vec<Tuple>,
+    /// When each relationship to write was written in the system that it comes from; what has no time here is written
+    /// now.
+    pub times: Vec<Option<TimestampMs>>,
+    /// Whether relationships to delete may be missing.
+    pub ignore_missing: bool,
+    /// Whether relationships to write may exist already, with the same condition.
+    pub ignore_existing: bool,
+    /// The idempotency key, if the write may be repeated.
+    pub key: Option<IdempotencyKey>,
+}
+
+impl Openfga<'_> {
+    /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that judged
+    /// them, unless the write took effect before.
+    pub async fn write(self, call: Call, mut write: Write) -> Result<(WriteReceipt, Option<ModelUlid>), OpenfgaError> {
+        write.writes.iter_mut().for_each(in_one_form);
+        let request = keyed(write.key.clone(), asked(&write).write());
+        // Below that level, nothing keeps them.
+        let times = Some(&write.times).filter(|times| !times.is_empty());
+        let times = times.filter(|_| self.0.views().is_ok_and(|views| views.level() >= FeatureLevel::WRITE_TIMES));
+        let mut requirement = Requirement::MinimizeLatency;
+        for _ in 0..ATTEMPTS {
+            let judged = self.judge(call, requirement, &write).await;
+            let (judgement, model, problem) = match judged {
+                Ok((model, latest)) => (Precheck::InOrder(latest), Some(model), None),
+                // It may repeat a write that was valid.
+                Err(problem) => {
+                    let refused = Error::new(ErrorCode::InvalidArgument, problem.to_string());
+                    (Precheck::Refused(refused), None, Some(problem))
+                }
+            };
+            let change = |latest| {
+                let Write { deletes, writes, ignore_missing, ignore_existing, .. } = write.clone();
+                let write = OpenfgaWrite {
+                    store: call.store,
+                    latest,
+                    deletes,
+                    ignores_missing: ignore_missing,
+                    writes,
+                    ignores_existing: ignore_existing,
+                    request: request.clone(),
+                };
+                match times.cloned() {
+                    Some(times) => OpenfgaChange::WriteDated { write, times },
+                    None => OpenfgaChange::WriteTuples(write),
+                }
+            };
+            let settled = match (self.0.settle(call, request.as_ref(), judgement, change).await, problem) {
+                (Ok(settled), _) => settled,
+                (Err(_), Some(problem)) => return Err(problem),
+                (Err(error), None) => return Err(error.into()),
+            };
+            match settled.outcome {
+                Ok(()) => {
+                    let written = self.0.written(call.store, settled.revision, settled.repeated)?;
+                    return Ok((written, model.filter(|_| !settled.repeated)));
+                }
+                Err(OpenfgaRefusal::Outdated { current }) => {
+                    requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
+                }
+                Err(refusal) => return Err(refused(&refusal)),
+            }
+        }
+        const MESSAGE: &str = "nothing was written: the model kept changing; try again";
+        Err(OpenfgaError::Conflict(MESSAGE.to_owned()))
+    }
+
+    /// The model that judges, and the revision of the latest one if the judgement depends on that. Faults are reported in
+    /// OpenFGA's order.
+    async fn judge(
+        self,
+        call: Call,
+        requirement: Requirement,
+        write: &Write,
+    ) -> Result<(ModelUlid, Option<Revision>), OpenfgaError> {
+        let settled = self.settle_at(call, requirement, write.model).await?;
+        if write.deletes.is_empty() && write.writes.is_empty() {
+            return Err(OpenfgaError::NothingToWrite);
+        }
+        let judge = |schema| write.writes.iter().try_for_each(|tuple| validation::written(schema, tuple));
+        let judged = match (judge(settled.ready.schema()), write.model) {
+            // This node may lag, and another model may be the latest: only the latest refuses for good.
+            (Err(_), None) if requirement != Requirement::FullyConsistent => {
+                let settled = self.settle_at(call, Requirement::FullyConsistent, None).await?;
+                judge(settled.ready.schema()).map(|()| (settled.model, settled.judged_by()))
+            }
+            (judged, _) => judged.map(|()| (settled.model, settled.judged_by())),
+        };
+        let (model, at) = judged?;
+        check_size(write)?;
+        Ok((model, Some(at).filter(|_| write.model.is_none() && !write.writes.is_empty())))
+    }
+}
+
+/// Brings a condition's context into one form, since its text is compared with the stored one.
+fn in_one_form(tuple: &mut Tuple) {
+    let caveat = tuple.qualifiers.caveat.as_mut().filter(|caveat| !caveat.context_json.is_empty());
+    // An invalid context is refused when the write is judged.
+    if let Some(caveat) = caveat
+        && let Ok(context) = CaveatContext::from_json_text(&caveat.context_json)
+    {
+        caveat.context_json = if context.is_empty() { String::new() } else { context.to_json_text() };
+    }
+}
+
+/// Checks that there are no duplicates, and not too many changes.
+fn check_size(write: &Write) -> Result<(), OpenfgaError> {
+    let mut seen = HashSet::with_capacity(write.deletes.len() + write.writes.len());
+    let mut keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
+    if let Some(twice) = keys.find(|key| !seen.insert(*key)) {
+        return Err(OpenfgaError::DuplicateTuple(twice.clone()));
+    }
+    if seen.len() > TUPLES { Err(OpenfgaError::TooMany { what: "write operations", most: TUPLES }) } else { Ok(()) }
+}
+
+fn refused(refusal: &OpenfgaRefusal) -> OpenfgaError {
+    match refusal {
+        OpenfgaRefusal::Exists(key) => {
+            OpenfgaError::WriteFailed(format!("cannot write a tuple which already exists: {}: {FAILED}", shown(key)))
+        }
+        OpenfgaRefusal::Missing(TupleKey { resource, relation, subject }) => {
+            OpenfgaError::missing(&subject.to_string(), relation.as_str(), &resource.to_string())
+        }
+        OpenfgaRefusal::Differs(key) => OpenfgaError::Conflict(format!(
+            "transactional write failed due to conflict: attempted to write a tuple which already exists with a different \
+             condition: {}",
+            shown(key)
+        )),
+        OpenfgaRefusal::Owned { relation, source } => owned(relation, source).into(),
+        OpenfgaRefusal::Outdated { .. } | OpenfgaRefusal::ModelExists => {
+            OpenfgaError::Other(Error::new(ErrorCode::Internal, format!("a write came to {refusal:?}")))
+        }
+    }
+}
+
+/// The content of a write, in the form that digests use.
+struct WriteContent {
+    updates: Vec<TupleUpdate>,
+    terms: String,
+}
+
+impl WriteContent {
+    fn write(&self) -> RepeatableWrite<'_> {
+        RepeatableWrite::Tuples { updates: &self.updates, preconditions: &[], metadata_json: &self.terms }
+    }
+}
+
+fn asked(write: &Write) -> WriteContent {
+    let deletes = write.deletes.iter().cloned().map(Tuple::unqualified).map(|it| (UpdateKind::Delete, it));
+    let writes = write.writes.iter().cloned().map(|it| (UpdateKind::Create, it));
+    let updates = deletes.chain(writes).map(|(kind, tuple)| TupleUpdate { kind, tuple }).collect();
+    let model = write.model.map(|model| model.to_string()).unwrap_or_default();
+    let mut terms = format!("openfga {model} {} {}", write.ignore_missing, write.ignore_existing);
+    for time in &write.times {
+        terms.push_str(&time.map_or_else(|| " -".to_owned(), |TimestampMs(millis)| format!(" {millis}")));
+    }
+    WriteContent { updates, terms }
+}

@@ -1,0 +1,161 @@
+//! Validates files that a client sends, for the console's playground. Reads no store and no file, and keeps nothing.
+//!
+//! Any key that may read can ask, so a node works on one request at a time, for at most a second. A step that cannot be
+//! interrupted, such as compiling a schema, keeps the turn until it ends, although the client has its answer by then.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{Error, ErrorCode, limits};
+use quorate_runtime::clock::wall_clock;
+use quorate_validation::{Environment, Report, Sections, SentFiles, ValidationProblem};
+use tokio::time::timeout_at;
+
+use crate::{Call, Services};
+
+/// How long a request waits for the one before it. This is a part of its second.
+const TURN_WAIT: Duration = Duration::from_millis(250);
+
+const BUSY: &str = "this node is validating another text, and takes one at a time; try again in a moment";
+const LATE: &str = "the validation did not end within the second that a node gives it; use fewer relationships or \
+                    assertions, or save the file and run `quorate validate`";
+
+impl Services {
+    /// Validates the first of `files`. Each problem and warning names one of them.
+    pub async fn validate_files(&self, call: Call, files: SentFiles) -> Result<Report, Error> {
+        self.with_turn(call, files, |files, path, text, waiter| {
+            let environment = Environment { files, now: wall_clock(), waiter: Some(waiter.clone()) };
+            let mut report = match text {
+                Ok(text) => quorate_validation::validate(&environment, path, &text),
+                Err(problem) => problem.into(),
+            };
+            for problem in report.problems.iter_mut().chain(&mut report.warnings) {
+                let sent = problem.file.as_deref().and_then(|file| files.find(file));
+                problem.file = Some(sent.map_or(path, |(name, _)| Path::new(name)).to_owned());
+            }
+            report
+        })
+        .await
+    }
+
+    /// Splits the first of `files` into its sections.
+    pub async fn split_file(&self, call: Call, files: SentFiles) -> Result<Result<Sections, ValidationProblem>, Error> {
+        self.with_turn(call, files, |_, path, text, _| {
+            text.and_then(|text| quorate_validation::sections(path, &text)).map_err(|problem| problem.of(path.to_owned()))
+        })
+        .await
+    }
+
+    /// Runs `work` with all files, and the path and the text of the first one.
+    async fn with_turn<T, W>(&self, call: Call, files: SentFiles, work: W) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        W: FnOnce(&SentFiles, &Path, Result<String, ValidationProblem>, &CancelToken) -> T + Send + 'static,
+    {
+        let began = Instant::now();
+        let own_deadline = began + Duration::from_millis(limits::VALIDATION_MS);
+        check_size(&files)?;
+        let turn = timeout_at((began + TURN_WAIT).into(), Arc::clone(&self.playground).acquire_owned()).await;
+        let Ok(Ok(turn)) = turn else { return Err(Error::new(ErrorCode::ResourceExhausted, BUSY)) };
+        let work = move |waiter: &CancelToken| {
+            let _turn = turn;
+            let (name, text) = &files.0[0];
+            let path = Path::new(name);
+            let text = quorate_validation::read_text(text.as_bytes(), quorate_validation::FILE_BYTES)
+                .map_err(|error| ValidationProblem::unreadable(error, path, ValidationProblem::whole));
+            let result = work(&files, path, text, waiter);
+            // What was interrupted says nothing about the files.
+            if waiter.waits() { Ok(result) } else { Err(Error::new(ErrorCode::DeadlineExceeded, LATE)) }
+        };
+        self.pool.evaluate(call.deadline.min(own_deadline), work).await.map_err(|error| {
+            let is_own = error.code == ErrorCode::DeadlineExceeded && own_deadline <= call.deadline;
+            if is_own { Error::new(ErrorCode::DeadlineExceeded, LATE) } else { error }
+        })
+    }
+}
+
+fn check_size(SentFiles(files): &SentFiles) -> Result<(), Error> {
+    let bytes: usize = files.iter().map(|(name, text)| name.len() + text.len()).sum();
+    let message = if files.is_empty() {
+        "there is no file to validate; send at least one".to_owned()
+    } else if files.len() > limits::VALIDATION_FILES || bytes > limits::VALIDATION_BYTES {
+        format!(
+            "a node validates at most {} files with {} bytes together, and these are {} with {bytes}; save them, and run \
+             `quorate validate`",
+            limits::VALIDATION_FILES,
+            limits::VALIDATION_BYTES,
+            files.len()
+        )
+    } else if files.iter().any(|(name, _)| name.is_empty() || name.len() > limits::VALIDATION_NAME_BYTES) {
+        format!("the name of a file must have 1 to {} bytes", limits::VALIDATION_NAME_BYTES)
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(ErrorCode::InvalidArgument, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ServiceLimits;
+    use crate::testing::call;
+
+    fn services(threads: usize) -> Services {
+        let wait = Duration::from_secs(20);
+        Services::new(ServiceLimits { concurrent_evaluations: threads, evaluation_wait: wait, request_timeout: wait })
+    }
+
+    fn sent(files: &[(&str, &str)]) -> SentFiles {
+        SentFiles(files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect())
+    }
+
+    #[tokio::test]
+    async fn named_files_come_from_the_request_alone() {
+        // Without threads there is no time limit, which a busy machine would meet.
+        let services = services(0);
+        let folder = tempfile::tempdir_in(".").expect("a folder");
+        std::fs::write(folder.path().join("s.zed"), "definition user {}").expect("writable");
+        let main = format!("schemaFile: {}/s.zed", folder.path().file_name().expect("a name").display());
+        let report = services.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("judged");
+        assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
+        let files = sent(&[("a.yaml", &main), ("s.zed", "\ndefinition user { relation own: nobody }")]);
+        let problem = services.validate_files(call(), files).await.expect("judged").problems.remove(0);
+        assert_eq!((problem.file, problem.line, problem.column), (Some("s.zed".into()), Some(2), Some(33)));
+    }
+
+    #[tokio::test]
+    async fn a_request_is_small_and_has_the_node_to_itself() {
+        let services = services(0);
+        let long = "x".repeat(limits::VALIDATION_BYTES);
+        for files in [vec![], vec![("a.zed", long.as_str())], vec![("a.zed", ""); 101], vec![("", "")]] {
+            let refused = services.validate_files(call(), sent(&files)).await.expect_err("out of bounds");
+            assert_eq!(refused.code, ErrorCode::InvalidArgument);
+        }
+        let files = sent(&[("a.zed", "definition user {}")]);
+        let other = services.playground.try_acquire().expect("it is free");
+        let refused = services.beside().validate_files(call(), files.clone()).await.expect_err("it is taken");
+        assert_eq!((refused.code, refused.message.as_str()), (ErrorCode::ResourceExhausted, BUSY));
+        drop(other);
+        assert_eq!(services.validate_files(call(), files).await.expect("it is free again").problems, []);
+    }
+
+    #[tokio::test]
+    async fn work_that_would_take_hours_ends_after_its_second() {
+        let services = services(1);
+        let names = |of: &str| (0..300).map(|number| format!("'{of}:{number}'")).collect::<Vec<_>>().join(",");
+        let text = format!(
+            "model: |\n  model\n    schema 1.1\n  type user\n  type doc\n    relations\n      define r: [user]\ntests:\n\
+             - check:\n  - &many {{users: [{}], objects: [{}], assertions: {{r: false}}}}\n{}",
+            names("user"),
+            names("doc"),
+            "  - *many\n".repeat(1_000)
+        );
+        let late =
+            services.validate_files(call(), sent(&[("a.fga.yaml", &text)])).await.expect_err("90 million checks");
+        assert_eq!((late.code, late.message.as_str()), (ErrorCode::DeadlineExceeded, LATE));
+        let free = tokio::time::timeout(Duration::from_secs(60), services.playground.acquire()).await;
+        assert!(free.is_ok(), "the work stops too");
+    }
+}

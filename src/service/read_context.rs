@@ -1,0 +1,619 @@
+//! The basis of an answer: the store, the state at one revision, the time, and the schema. Each is determined once, and
+//! only here; use cases then work with the [`ReadContext`].
+//!
+//! A view is checked against the floors that this node had applied when the view was ready, not when the request began
+//! to wait. So an answer at an index meets every floor that was set up to this index.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, Zookie, ZookieError, ZookieOrigin};
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::CheckContext;
+use quorate_core::model::{
+    Error, ErrorCode, ObjectRef, Revision, Rollout, SchemaReleases, SchemaVersionId, StoreId, SuspendedSubjects,
+    TimestampMs, Tuple,
+};
+use quorate_raft::FeatureLevel;
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::request_attributes::{note_consistency, note_view, with_decisions};
+use quorate_storage::store::{Overlay, ReadView};
+
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::schema_cache::{ReadySchema, SchemaCache};
+use crate::{Call, Services};
+
+/// Attempts to take a view while the floors keep changing.
+const ATTEMPTS: usize = 5;
+
+/// The data that an answer is computed from.
+#[derive(Clone)]
+pub(crate) struct ReadContext {
+    /// The store.
+    pub(crate) store: StoreId,
+    /// The state.
+    pub(crate) view: Arc<dyn ReadView>,
+    /// The zookie of the state.
+    pub(crate) zookie: Zookie,
+    /// The time for judging expiration.
+    pub(crate) now: TimestampMs,
+    /// The floor that made the request stricter.
+    pub(crate) raised: Option<RaisedFloor>,
+    /// Who is suspended, in this state.
+    pub(crate) suspended: SuspendedSubjects,
+    /// Whether the request names this very state.
+    is_exact: bool,
+    schemas: Arc<SchemaCache>,
+    /// The other schema versions of the store, at this state.
+    releases: Option<Arc<SchemaReleases>>,
+    /// The version that the request names.
+    pinned: Option<SchemaChoice>,
+}
+
+/// A version of the schema that judges a question.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SchemaChoice {
+    /// The active schema.
+    InForce,
+    /// The version kept by the entry at this revision.
+    Kept(Revision),
+    /// The model written by the entry at this revision, in a store whose language has models.
+    Model(Revision),
+}
+
+impl ReadContext {
+    /// What the engine needs besides a question with this context.
+    pub(crate) fn check_context(&self, context: CaveatContext) -> CheckContext {
+        CheckContext { now: self.now, context, suspended: self.suspended.clone() }
+    }
+
+    /// The active schema, or the version that the request names, ready for use. Reads storage and may compile: not
+    /// for network threads.
+    pub(crate) fn schema(&self) -> Result<Arc<ReadySchema>, Error> {
+        self.ready(self.pinned.unwrap_or(SchemaChoice::InForce))
+    }
+
+    /// The schema that is in force, whatever the request names.
+    pub(crate) fn in_force(&self) -> Result<Arc<ReadySchema>, Error> {
+        self.ready(SchemaChoice::InForce)
+    }
+
+    /// The active schema, if it is ready already and no other version applies. Neither compiles nor waits for a
+    /// compilation.
+    pub(crate) fn in_force_alone(&self) -> Option<Arc<ReadySchema>> {
+        let others = self.pinned.is_some() || self.rollout().is_some();
+        if others { None } else { self.ready_at_hand(SchemaChoice::InForce) }
+    }
+
+    /// A version, ready for use: see [`ReadContext::schema`].
+    pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
+        match version {
+            SchemaChoice::InForce => self.schemas.of(self.store, self.view.as_ref()),
+            SchemaChoice::Kept(kept_at) => self.schemas.kept(self.store, self.view.as_ref(), kept_at),
+            SchemaChoice::Model(at) => self.schemas.model(self.store, self.view.as_ref(), at),
+        }
+    }
+
+    /// A version, if it is ready already. Neither compiles nor waits for a compilation.
+    pub(crate) fn ready_at_hand(&self, version: SchemaChoice) -> Option<Arc<ReadySchema>> {
+        match version {
+            SchemaChoice::InForce => self.schemas.known(self.store, self.view.as_ref()),
+            SchemaChoice::Kept(kept_at) => self.schemas.known_kept(self.store, self.view.as_ref(), kept_at),
+            SchemaChoice::Model(at) => self.schemas.known_model(self.store, at),
+        }
+    }
+
+    /// The version with this id, if it is kept at this state, released or not.
+    pub(crate) fn kept(&self, id: SchemaVersionId) -> Option<SchemaChoice> {
+        self.releases.as_ref()?.kept(id).map(|kept| SchemaChoice::Kept(kept.kept_at))
+    }
+
+    /// The version that judges a check.
+    pub(crate) fn version_of_check(&self, resource: &ObjectRef, subject: &ObjectRef) -> SchemaChoice {
+        self.chosen(|rollout| rollout.judges(resource, subject))
+    }
+
+    /// The version that judges a list for one object: what a subject may do, or who may do something with a resource.
+    pub(crate) fn version_of_list(&self, asked_for: &ObjectRef) -> SchemaChoice {
+        self.chosen(|rollout| rollout.has(asked_for))
+    }
+
+    fn chosen(&self, is_in: impl Fn(&Rollout) -> bool) -> SchemaChoice {
+        if let Some(pinned) = self.pinned {
+            return pinned;
+        }
+        let rolled_out = self.rollout().filter(|(rollout, _)| is_in(rollout) != Mutant::WrongVersion.is_on());
+        rolled_out.map_or(SchemaChoice::InForce, |(_, version)| version)
+    }
+
+    /// The same basis, but `version` judges everything, and `view` shows the state.
+    pub(crate) fn judged_by_alone(self, version: SchemaChoice, view: Arc<dyn ReadView>) -> Self {
+        Self { view, pinned: Some(version), ..self }
+    }
+
+    /// The version that the request names.
+    pub(crate) fn pinned(&self) -> Option<SchemaChoice> {
+        self.pinned
+    }
+
+    /// The version that is being rolled out.
+    pub(crate) fn rollout(&self) -> Option<(Rollout, SchemaChoice)> {
+        let rollout = self.releases.as_ref()?.rollout?;
+        Some((rollout, self.kept(rollout.version)?))
+    }
+
+    /// The schema versions of the store beside the active one.
+    pub(crate) fn releases(&self) -> Option<&SchemaReleases> {
+        self.releases.as_deref()
+    }
+
+    /// The revision by which apply knows the versions that judged a relationship: that of the active schema,
+    /// `schema`, or, if later, the one since when another version applies too.
+    pub(crate) fn judged_by(&self, schema: Option<Revision>) -> Option<Revision> {
+        let stricter_since = self.releases.as_ref().map(|releases| releases.stricter_since);
+        schema.map(|schema| schema.max(stricter_since.unwrap_or_default()))
+    }
+
+    /// The schema that was used last, for a deliberate bug: another one may be in force.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn last_schema(&self) -> Option<Arc<ReadySchema>> {
+        self.schemas.last_used()
+    }
+}
+
+impl Services {
+    /// A basis that meets `requirement`, and the staleness bound of the request.
+    pub(crate) async fn basis(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
+        let (views, beside) = (self.views()?, call.staleness.requirement()?);
+        let demand = ViewRequirements::unraised(requirement, beside, views.ceiling());
+        let view = self.view(call, &demand).await?;
+        self.with_version(call, requirement, view, None).await
+    }
+
+    /// A basis as fresh as the client asks for. No floor applies: the answer is about no objects.
+    pub(crate) async fn basis_as_asked(&self, call: Call, consistency: &Consistency) -> Result<ReadContext, Error> {
+        self.basis(call, self.requirement(call, consistency).await?).await
+    }
+
+    /// A basis as fresh as the client asks for, and as the floors of the objects that the answer is about demand, unless
+    /// the call is declared to be about the past.
+    pub(crate) async fn basis_about(
+        &self,
+        call: Call,
+        consistency: &Consistency,
+        scope: AnswerTypes<'_>,
+    ) -> Result<ReadContext, Error> {
+        if call.past.is_declared {
+            return Box::pin(self.basis_as_asked(call, consistency)).await;
+        }
+        let (views, requirement) = (self.views()?, self.requirement(call, consistency).await?);
+        let beside = call.staleness.requirement()?;
+        let mut floors = views.floors(call.store);
+        for _ in 0..ATTEMPTS {
+            let demand = ViewRequirements::raised(&floors, &scope, requirement, beside, views.ceiling())?;
+            let view = self.view(call, &demand).await.map_err(|error| explain(error, demand.raised.as_ref()))?;
+            let now = views.floors(call.store);
+            let is_met = now.version == floors.version
+                || ViewRequirements::raised(&now, &scope, requirement, beside, views.ceiling())?.steps == demand.steps;
+            if is_met {
+                return self.with_version(call, requirement, view, demand.raised).await;
+            }
+            floors = now;
+        }
+        const MESSAGE: &str = "the floors kept changing while this request waited; try again";
+        Err(Error::new(ErrorCode::Unavailable, MESSAGE))
+    }
+
+    /// The basis of a stream, and the position after which it continues. A cursor names an exact state, whatever
+    /// consistency the request has. The first page met the floors of its time, and the later pages keep its state.
+    pub(crate) async fn resume_stream(
+        &self,
+        call: Call,
+        consistency: &Consistency,
+        cursor: Option<&str>,
+        digest: Digest,
+        scope: AnswerTypes<'_>,
+    ) -> Result<(ReadContext, Option<StreamPosition>), Error> {
+        let Some(token) = cursor else {
+            return Ok((self.basis_about(call, consistency, scope).await?, None));
+        };
+        let cursor = Cursor::decode(token)?;
+        cursor.belongs(self.lineage()?, digest)?;
+        let basis = self.basis(call, Requirement::AtExactSnapshot(cursor.revision)).await?;
+        Ok((basis, Some(cursor.after)))
+    }
+
+    /// The basis at an earlier revision; `None` if history does not go back that far.
+    pub(crate) async fn back(
+        &self,
+        call: Call,
+        basis: &ReadContext,
+        at: Revision,
+    ) -> Result<Option<ReadContext>, Error> {
+        match self.views()?.view(basis.store, Requirement::AtExactSnapshot(at), call.deadline).await {
+            Ok(view) => self.basis_of(call, view, None).map(Some),
+            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The basis of a request that may name a version. This node may lack the entry that released it: unless the
+    /// request names an exact state, the latest one is tried before the request is refused.
+    async fn with_version(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        view: Arc<dyn ReadView>,
+        raised: Option<RaisedFloor>,
+    ) -> Result<ReadContext, Error> {
+        match self.basis_of(call, view, raised.clone()) {
+            Err(error)
+                if error.code == ErrorCode::UnknownSchemaVersion
+                    && !matches!(requirement, Requirement::AtExactSnapshot(_) | Requirement::FullyConsistent) =>
+            {
+                let views = self.views()?;
+                let latest = views.view(call.store, Requirement::FullyConsistent, call.deadline).await?;
+                note_view(latest.revision().index());
+                self.basis_of(call, latest, raised)
+            }
+            basis => basis
+                .map(|basis| ReadContext { is_exact: matches!(requirement, Requirement::AtExactSnapshot(_)), ..basis }),
+        }
+    }
+
+    fn basis_of(&self, call: Call, view: Arc<dyn ReadView>, raised: Option<RaisedFloor>) -> Result<ReadContext, Error> {
+        // A node that returns a view knows every deletion of a store up to it, and no deletion is undone.
+        self.require_store(call.store)?;
+        let (zookie, now) = (self.zookie(call.store, view.revision())?, call.past.at.unwrap_or(self.views()?.now()));
+        let releases = view.metadata().releases()?;
+        let pinned = call.version.map(|id| released(id, releases.as_deref(), view.revision())).transpose()?;
+        let suspended = self.views()?.suspensions().subjects(call.store, view.revision(), false);
+        Ok(ReadContext {
+            store: call.store,
+            view,
+            zookie,
+            now,
+            raised,
+            suspended,
+            is_exact: false,
+            schemas: Arc::clone(&self.schemas),
+            releases,
+            pinned,
+        })
+    }
+
+    /// A view that satisfies all of `demand`.
+    async fn view(&self, call: Call, demand: &ViewRequirements) -> Result<Arc<dyn ReadView>, Error> {
+        let views = self.views()?;
+        note_consistency(strictest(&demand.steps));
+        let mut view = None;
+        for step in &demand.steps {
+            view = Some(views.view(call.store, *step, call.deadline).await?);
+        }
+        let view = view.expect("a demand has a step");
+        note_view(view.revision().index());
+        Ok(view)
+    }
+}
+
+/// The version that a client names. It must be released.
+fn released(id: SchemaVersionId, releases: Option<&SchemaReleases>, at: Revision) -> Result<SchemaChoice, Error> {
+    let message = match releases.and_then(|releases| releases.kept(id)) {
+        Some(kept) if kept.released => return Ok(SchemaChoice::Kept(kept.kept_at)),
+        Some(_) => format!(
+            "version {id} of the schema is not released, so no request can name it; release it with `quorate schema release {id}`"
+        ),
+        None => match releases.and_then(|releases| releases.retired(id)) {
+            Some(retired) => format!(
+                "version {id} of the schema was retired at index {}: name another version, or none to use the active \
+                 one",
+                retired.retired_at
+            ),
+            None => format!(
+                "no version {id} of the schema is released at index {at}; `quorate schema versions` lists those that are"
+            ),
+        },
+    };
+    Err(Error::new(ErrorCode::UnknownSchemaVersion, message).with("schema_version", id))
+}
+
+/// The name of the demanded consistency: with several steps, that of the most expensive one.
+fn strictest(steps: &[Requirement]) -> &'static str {
+    let name = |step: &Requirement| match step {
+        Requirement::FullyConsistent => (5, "full"),
+        Requirement::MaxLag(_) => (4, "max_lag"),
+        Requirement::AtExactSnapshot(_) => (3, "exact"),
+        Requirement::AtLeastAsFresh(_) => (2, "fresh"),
+        Requirement::MaxStaleness { .. } => (1, "max_staleness"),
+        Requirement::MinimizeLatency => (0, "minimize"),
+    };
+    steps.iter().map(name).max().map_or("none", |(_, name)| name)
+}
+
+/// Adds the floor to an error, so that a client that asked for little sees why more was needed.
+fn explain(mut error: Error, raised: Option<&RaisedFloor>) -> Error {
+    if let Some(RaisedFloor { to, by }) = raised {
+        error.message = format!("{} (the floor of `{by}` raised the request to {to})", error.message);
+    }
+    error
+}
+
+// Relationships that a client sends with a question: they count beside the stored ones, for this question alone.
+
+/// The state that a question about permissions is asked in.
+#[derive(Debug, Clone, Copy)]
+pub struct QuestionState<'a> {
+    /// The required freshness.
+    pub consistency: &'a Consistency,
+    /// Relationships that count beside the stored ones. They must be valid as if they were written.
+    pub contextual: &'a [Tuple],
+}
+
+impl<'a> From<&'a Consistency> for QuestionState<'a> {
+    fn from(consistency: &'a Consistency) -> Self {
+        Self { consistency, contextual: &[] }
+    }
+}
+
+impl Services {
+    /// The basis of a question about objects of these types.
+    pub(crate) async fn basis_of_question(
+        &self,
+        call: Call,
+        QuestionState { consistency, contextual }: QuestionState<'_>,
+        types: AnswerTypes<'_>,
+    ) -> Result<ReadContext, Error> {
+        let basis = self.basis_about(call, consistency, types).await?;
+        let basis = self.with_later_suspensions(call, basis).await?;
+        self.with_contextual(call, basis, contextual).await
+    }
+
+    /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
+    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its own
+    /// state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
+    pub(crate) async fn with_later_suspensions(
+        &self,
+        call: Call,
+        mut basis: ReadContext,
+    ) -> Result<ReadContext, Error> {
+        let (views, at) = (self.views()?, basis.view.revision());
+        if !basis.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
+            return Ok(basis);
+        }
+        let is_of_present = !call.past.is_declared;
+        if is_of_present {
+            views.view(call.store, Requirement::MinimizeLatency, call.deadline).await?;
+        }
+        let history = views.suspensions();
+        if at < history.complete_from {
+            let message = format!("it is no longer known who was suspended at revision {at}; ask about a newer state");
+            return Err(Error::new(ErrorCode::RevisionExpired, message));
+        }
+        basis.suspended = history.subjects(call.store, at, is_of_present);
+        Ok(basis)
+    }
+
+    /// Adds the relationships that come with a question.
+    pub(crate) async fn with_contextual(
+        &self,
+        call: Call,
+        mut basis: ReadContext,
+        contextual: &[Tuple],
+    ) -> Result<ReadContext, Error> {
+        if contextual.is_empty() {
+            return Ok(basis);
+        }
+        let (judged, tuples) = (basis.clone(), contextual.to_vec());
+        let judge = move || {
+            let ready = judged.in_force()?;
+            tuples.iter().try_for_each(|tuple| {
+                ready.schema().check_tuple(tuple)?;
+                super::tuples::attributes::check_contextual(ready.schema(), &tuple.key)
+            })
+        };
+        self.pool.run(call.deadline, judge).await?;
+        with_decisions(|decisions| decisions.bring(contextual));
+        basis.view = Arc::new(Overlay::new(basis.view, contextual.to_vec()));
+        Ok(basis)
+    }
+}
+
+// The freshness that a client asks for, and what it means here: the only place that judges a client's zookie.
+
+/// The freshness that a client asks for. The default is for requests that ask for none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum Consistency {
+    /// The state that this node has.
+    #[default]
+    MinimizeLatency,
+    /// Everything acknowledged before the request began.
+    FullyConsistent,
+    /// Everything up to this token.
+    AtLeastAsFresh(String),
+    /// The state at this token.
+    AtExactSnapshot(String),
+}
+
+impl Consistency {
+    /// The requirement on a view in a cluster whose relation to a zookie is `kinship`.
+    ///
+    /// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
+    /// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
+    /// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
+    pub(crate) fn requirement(
+        &self,
+        kinship: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
+    ) -> Result<Requirement, Error> {
+        match self {
+            Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
+            Self::FullyConsistent => Ok(Requirement::FullyConsistent),
+            Self::AtLeastAsFresh(token) => {
+                let zookie = match Zookie::decode(token) {
+                    Err(ZookieError::OfSpicedb) => return Ok(Requirement::FullyConsistent),
+                    decoded => decoded?,
+                };
+                match kinship(zookie)? {
+                    ZookieOrigin::Shared => Ok(Requirement::AtLeastAsFresh(zookie.revision)),
+                    ZookieOrigin::Foreign => Ok(Requirement::FullyConsistent),
+                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+                }
+            }
+            Self::AtExactSnapshot(token) => {
+                let zookie = Zookie::decode(token)?;
+                match kinship(zookie)? {
+                    ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
+                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+                    ZookieOrigin::Foreign => {
+                        const MESSAGE: &str = "this zookie is from another cluster, so it does not name a state of \
+                                               this one; use at_least_as_fresh, or a zookie of this cluster";
+                        Err(Error::new(ErrorCode::ForeignZookie, MESSAGE))
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The error for a zookie of the cluster that this one was restored from, if its state is not in the backup.
+pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
+    let message = format!(
+        "the zookie names revision {} of the cluster that this one was restored from, but the backup ends at {through}, \
+         so that state is lost. Read again without it, and use the new zookie",
+        zookie.revision
+    );
+    Error::new(ErrorCode::ZookieFromFuture, message)
+}
+
+// The limit of staleness that a client can set beside its request.
+
+/// What a client demands beyond the consistency of its request. It only makes an answer fresher.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum StalenessBound {
+    /// No bound.
+    #[default]
+    None,
+    /// No older than this.
+    Within {
+        /// The maximum age.
+        bound: Duration,
+        /// Whether the node must not ask the leader for it.
+        local_only: bool,
+    },
+    /// At most this many log entries behind.
+    Lag(u64),
+    /// An invalid bound; the request is refused.
+    Malformed,
+}
+
+impl StalenessBound {
+    /// The bound as a requirement of its own.
+    pub(crate) fn requirement(self) -> Result<Option<Requirement>, Error> {
+        match self {
+            Self::None => Ok(None),
+            Self::Within { bound, local_only } => Ok(Some(Requirement::MaxStaleness { bound, local_only })),
+            Self::Lag(entries) => Ok(Some(Requirement::MaxLag(entries))),
+            Self::Malformed => {
+                const MESSAGE: &str = "the limit of staleness is invalid: use either quorate-max-staleness, a number with \
+                                       ms or s such as 250ms, or quorate-max-lag, a number of log entries; \
+                                       quorate-local-only: true needs quorate-max-staleness";
+                Err(Error::new(ErrorCode::InvalidArgument, MESSAGE))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Decision, ErrorCode, TypeName, UpdateKind};
+
+    use super::*;
+    use crate::testing::{SCHEMA, TestNode, call, key, update};
+    use crate::{CheckItem, Consistency, Explain, LookupResources, ResourceQuestion, WriteTuples};
+
+    fn tuples(texts: &[&str]) -> Vec<Tuple> {
+        texts.iter().map(|text| Tuple::unqualified(key(text))).collect()
+    }
+
+    async fn found(services: &Services, with: &[&str], cursor: Option<String>) -> Result<Vec<(String, String)>, Error> {
+        let view = key("document:any#view@user:ada");
+        let lookup = LookupResources {
+            consistency: Consistency::FullyConsistent,
+            question: ResourceQuestion {
+                resource_type: TypeName::new("document").expect("valid"),
+                permission: view.relation,
+                subject: view.subject,
+            },
+            context: CaveatContext::new(),
+            limit: 1,
+            cursor,
+            contextual: tuples(with),
+        };
+        let mut stream = services.lookup_resources(call(), lookup).await?.batches;
+        let mut found = Vec::new();
+        while let Some(batch) = stream.recv().await {
+            found.extend(batch?.into_iter().map(|one| (one.id.to_string(), one.cursor)));
+        }
+        Ok(found)
+    }
+
+    #[tokio::test]
+    async fn what_a_question_brings_along_counts_for_it_alone() {
+        let (_, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let updates = vec![update(UpdateKind::Touch, "document:plan#viewer@group:eng#member")];
+        let write = WriteTuples { updates, ..WriteTuples::default() };
+        services.write_tuples(call(), write).await.expect("valid");
+        let check = async |with: &[&str]| {
+            let asked = key("document:plan#view@user:ada");
+            let (resource, permission, subject) = (asked.resource, asked.relation, asked.subject);
+            let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
+            let state = QuestionState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
+            services.check(call(), state, item, Explain::No).await.map(|answer| answer.answer.decision)
+        };
+        let member = ["group:eng#member@user:ada"];
+        assert_eq!(check(&[]).await, Ok(Decision::Denied));
+        assert_eq!(check(&member).await, Ok(Decision::Allowed));
+        assert_eq!(check(&[]).await, Ok(Decision::Denied));
+        let wrong = check(&["group:eng#member@group:eng"]).await.expect_err("the schema does not allow it");
+        assert_eq!(wrong.code, ErrorCode::InvalidSubjectType);
+
+        assert_eq!(found(&services, &[], None).await, Ok(vec![]));
+        let with = [member[0], "document:other#owner@user:ada"];
+        let first = found(&services, &with, None).await.expect("one of two").remove(0);
+        let second = found(&services, &with, Some(first.1.clone())).await.expect("the other").remove(0);
+        assert_ne!(first.0, second.0);
+        let other = found(&services, &member, Some(first.1)).await.expect_err("another question");
+        assert_eq!(other.code, ErrorCode::InvalidCursor);
+    }
+
+    #[test]
+    fn a_requirement_follows_the_mode_and_the_lineage() {
+        let token =
+            |lineage| Zookie { lineage, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
+        let (own, foreign, lost) = (token(1), token(2), token(3));
+        let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
+        let kinship = |zookie: Zookie| match zookie.lineage {
+            1 => Ok(ZookieOrigin::Shared),
+            2 => Ok(ZookieOrigin::Foreign),
+            _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
+        };
+        let cases = [
+            (Consistency::default(), Ok(Requirement::MinimizeLatency)),
+            (Consistency::FullyConsistent, Ok(Requirement::FullyConsistent)),
+            (Consistency::AtLeastAsFresh(own.clone()), Ok(Requirement::AtLeastAsFresh(Revision::new(5)))),
+            (Consistency::AtLeastAsFresh(foreign.clone()), Ok(Requirement::FullyConsistent)),
+            (Consistency::AtExactSnapshot(own), Ok(Requirement::AtExactSnapshot(Revision::new(5)))),
+            (Consistency::AtExactSnapshot(foreign), Err(ErrorCode::ForeignZookie)),
+            (Consistency::AtLeastAsFresh(lost.clone()), Err(ErrorCode::ZookieFromFuture)),
+            (Consistency::AtExactSnapshot(lost), Err(ErrorCode::ZookieFromFuture)),
+            (Consistency::AtLeastAsFresh(spicedb.clone()), Ok(Requirement::FullyConsistent)),
+            (Consistency::AtExactSnapshot(spicedb), Err(ErrorCode::InvalidZookie)),
+            (Consistency::AtLeastAsFresh("GhUKEzE2".to_owned()), Err(ErrorCode::InvalidZookie)),
+            (Consistency::AtExactSnapshot(String::new()), Err(ErrorCode::InvalidZookie)),
+        ];
+        for (consistency, expected) in cases {
+            let found = consistency.requirement(kinship).map_err(|error| error.code);
+            assert_eq!(found, expected, "{consistency:?}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! A preview of a schema change: judged like a write, on a view, without writing.
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, Language, TupleKey, limits};
+use quorate_core::schema::compatibility::{never_allowed, orphaning};
+use quorate_core::schema::{SchemaChange, diff};
+
+use crate::orphans::{GuardMatches, SearchBounds, search};
+use crate::read_context::ReadContext;
+use crate::schema::{read_written, under_way, unreadable_at};
+use crate::{Call, Services, openfga};
+
+/// The effects of a schema change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SchemaPlan {
+    /// The changes.
+    pub changes: Vec<SchemaChange>,
+    /// What prevents it from being written.
+    pub obstacles: Vec<Obstacle>,
+    /// What the new model no longer accepts, in a store that has models. It stays, but has no effect under that model.
+    pub without_effect: Vec<Obstacle>,
+    /// Whether there is more data than was searched.
+    pub incomplete: bool,
+    /// The state that was searched.
+    pub zookie: Zookie,
+}
+
+/// Something that prevents a schema from being written, or relationships from counting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Obstacle {
+    /// The reason, for people.
+    pub reason: String,
+    /// The number of relationships that cause it; 0 if they were not counted, since the change is refused whatever is
+    /// stored, or since it concerns values of conditions.
+    pub relationships: u64,
+    /// Some of them.
+    pub examples: Vec<TupleKey>,
+}
+
+impl Obstacle {
+    fn new(reason: String, GuardMatches { count, examples }: GuardMatches) -> Self {
+        Self { reason, relationships: count, examples }
+    }
+}
+
+impl Services {
+    /// The changes if `text` became the schema, and what prevents that. Searches at most [`limits::PLAN_ROWS`]
+    /// relationships.
+    pub async fn plan_schema(&self, call: Call, text: String) -> Result<SchemaPlan, Error> {
+        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let level = self.views()?.level();
+        let plan = move || {
+            let new = read_written(call.language, &text)?;
+            if call.language == Language::Openfga {
+                // More is refused in a new model than in a stored one.
+                openfga::to_stored(text)?;
+            }
+            let current = basis.in_force()?;
+            let rollout = basis.rollout().map(|(rollout, _)| under_way(rollout.version).message);
+            let ReadContext { view, zookie, now, .. } = basis;
+            let old = current.schema();
+            let changes = diff(old, &new)?;
+            let guards = orphaning(old, &new);
+            let bounds = SearchBounds { rows: limits::PLAN_ROWS, until: call.deadline };
+            let orphans = search(view.as_ref(), &guards, now, bounds)?;
+            let incomplete = orphans.incomplete;
+            let found = guards.into_iter().zip(orphans.by_guard).filter(|(_, found)| found.count > 0);
+            if call.language == Language::Openfga {
+                let changed = never_allowed(old, &new).into_iter();
+                let changed = changed.map(|it| Obstacle::new(unfitting(&it.details), GuardMatches::default()));
+                let found = found.map(|(guard, found)| Obstacle::new(unaccepted(&guard.details), found));
+                let without_effect = found.chain(changed).collect();
+                return Ok(SchemaPlan { changes, obstacles: Vec::new(), without_effect, incomplete, zookie });
+            }
+            let refused =
+                never_allowed(old, &new).into_iter().map(|it| it.what).chain(unreadable_at(level, &new)).chain(rollout);
+            let refused = refused.map(|reason| Obstacle::new(reason, GuardMatches::default()));
+            let obstacles = refused.chain(found.map(|(guard, found)| Obstacle::new(guard.what, found))).collect();
+            Ok(SchemaPlan { changes, obstacles, without_effect: Vec::new(), incomplete, zookie })
+        };
+        self.pool.run(call.deadline, plan).await
+    }
+}
+
+/// What a change to the schema does, for programs.
+type Details = [(&'static str, String)];
+
+fn detail<'d>(details: &'d Details, name: &str) -> &'d str {
+    details.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value.as_str())
+}
+
+/// Which stored values a new model no longer accepts, for people.
+fn unfitting(details: &Details) -> String {
+    let (condition, parameter) = (detail(details, "caveat_name"), detail(details, "parameter_name"));
+    let change = match detail(details, "operation") {
+        "remove_parameter" => "is gone",
+        _ => "has another type",
+    };
+    format!(
+        "parameter `{parameter}` of condition `{condition}` {change}: relationships with a value for it do not count"
+    )
+}
+
+/// What a new model no longer accepts, for people.
+fn unaccepted(details: &Details) -> String {
+    let detail = |name| detail(details, name);
+    let (object_type, relation) = (detail("resource_type"), detail("relation"));
+    match detail("operation") {
+        "delete_object_definition" => format!("the type `{object_type}` no longer exists"),
+        "delete_relation_reverse_check" => format!("the relation `{object_type}#{relation}` no longer exists"),
+        "remove_allowed_type" => {
+            format!("`{object_type}#{relation}` no longer accepts `{}`", detail("allowed_type"))
+        }
+        _ => format!("`{object_type}#{relation}` no longer accepts relationships"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use quorate_core::model::{ErrorCode, TimestampMs, UpdateKind};
+
+    use crate::WriteTuples;
+    use crate::testing::{SCHEMA, TestNode, call, update};
+
+    #[tokio::test]
+    async fn a_plan_finds_what_a_write_would_and_writes_nothing() {
+        let (node, services) = TestNode::start();
+        let with_caveat = format!("caveat odd(num int) {{ num % 2 == 1 }} {SCHEMA}");
+        services.write_schema(call(), with_caveat.clone()).await.expect("valid");
+        let tuples = ["document:a#viewer@user:b", "document:b#viewer@user:b", "document:a#viewer@user:*"];
+        let updates = tuples.map(|text| update(UpdateKind::Touch, text)).to_vec();
+        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        let before = node.applied();
+
+        /// A text, the number of its changes, and what prevents them, with the number of relationships.
+        type Case<'a> = (String, usize, &'a [(&'a str, u64)]);
+        let cases: [Case<'_>; 5] = [
+            (with_caveat.clone(), 0, &[]),
+            (with_caveat.replace("user | user:* |", "user:* |"), 1, &[("subject type `user` cannot be removed", 2)]),
+            (with_caveat.replace("| user:* |", "|"), 1, &[("subject type `user:*` cannot be removed", 1)]),
+            (with_caveat.replace("| group#member", ""), 1, &[]),
+            (with_caveat.replace("(num int)", "(num uint)"), 2, &[("cannot change its type", 0)]),
+        ];
+        for (text, changes, expected) in cases {
+            let plan = services.plan_schema(call(), text.clone()).await.expect("valid");
+            assert_eq!(plan.changes.len(), changes, "{text}: {:?}", plan.changes);
+            assert_eq!(plan.obstacles.len(), expected.len(), "{text}: {:?}", plan.obstacles);
+            for (obstacle, (reason, count)) in plan.obstacles.iter().zip(expected) {
+                assert!(obstacle.reason.contains(reason), "{obstacle:?}");
+                assert_eq!(obstacle.relationships, *count, "{obstacle:?}");
+            }
+            assert!(!plan.incomplete);
+            let written = services.write_schema(call(), text.clone()).await;
+            assert_eq!(written.is_ok(), expected.is_empty(), "{text}: {written:?}");
+            services.write_schema(call(), with_caveat.clone()).await.expect("back again");
+        }
+        let plan = services.plan_schema(call(), "definition user {}".to_owned()).await.expect("valid");
+        assert_eq!(plan.obstacles.len(), 1, "{:?}", plan.obstacles);
+        assert_eq!(
+            services.plan_schema(call(), "definition".to_owned()).await.expect_err("bad").code,
+            ErrorCode::SchemaParse
+        );
+        assert!(node.applied() > before, "the writes between");
+        let last = node.applied();
+        services.plan_schema(call(), String::new()).await.expect("valid");
+        assert_eq!(node.applied(), last);
+    }
+
+    #[tokio::test]
+    async fn what_has_expired_is_in_nobodys_way() {
+        let (_, services) = TestNode::start();
+        let text = "use expiration definition user {} definition doc { relation own: user | user with expiration }";
+        services.write_schema(call(), text.to_owned()).await.expect("valid");
+        let expiring = |subject, at| {
+            let mut expiring = update(UpdateKind::Touch, &format!("doc:a#own@user:{subject}"));
+            expiring.tuple.qualifiers.expires_at = Some(TimestampMs(at));
+            expiring
+        };
+        let updates = vec![expiring("gone", 1), expiring("there", u64::MAX)];
+        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        let new = text.replace(" | user with expiration", "");
+        let plan = services.plan_schema(call(), new).await.expect("valid");
+        let found: Vec<_> = plan.obstacles.iter().map(|it| (it.relationships, it.examples.clone())).collect();
+        assert_eq!(found, [(1, vec![update(UpdateKind::Touch, "doc:a#own@user:there").tuple.key])]);
+    }
+}

@@ -1,0 +1,316 @@
+//! The versions of the schema: those that were in force, as far as history shows them, and those that are kept beside
+//! it. They can be listed, read and compared.
+//!
+//! A version exists as long as a state can be read in which it was in force, or kept. Each is looked up in such a
+//! state, so it makes no difference if one node has removed it and another has not.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{
+    Error, ErrorCode, KeptSchema, Language, ModelUlid, Revision, Rollout, SchemaVersionId, WriteRecord, limits,
+};
+use quorate_core::schema::{self, Schema, SchemaChange, diff};
+use quorate_storage::store::StoredSchema;
+
+use crate::read_context::{ReadContext, SchemaChoice};
+use crate::schema::shown;
+use crate::{Call, Services};
+
+/// A version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SchemaVersion {
+    /// Its id.
+    pub id: SchemaVersionId,
+    /// The entry of the log that wrote it.
+    pub written_at: Revision,
+    /// The length of its text.
+    pub bytes: u64,
+    /// Whether clients may name it.
+    pub released: bool,
+    /// Whether it is kept, but clients may not name it.
+    pub candidate: bool,
+    /// Its model id, if it is a model and not kept.
+    pub model: Option<ModelUlid>,
+    /// When it was written, by whom and why, if that is known.
+    pub record: Option<WriteRecord>,
+}
+
+/// Some versions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SchemaVersions {
+    /// Those that were in force, the newest first.
+    pub versions: Vec<SchemaVersion>,
+    /// All that are kept beside it, the newest first. Some may have been in force.
+    pub kept: Vec<SchemaVersion>,
+    /// The version that is being rolled out.
+    pub rollout: Option<Rollout>,
+    /// The latest state.
+    pub zookie: Zookie,
+}
+
+/// A version, and the state in which it was found.
+struct ResolvedVersion {
+    basis: ReadContext,
+    version: SchemaChoice,
+    stored: StoredSchema,
+}
+
+impl ResolvedVersion {
+    fn schema(&self) -> Result<Arc<Schema>, Error> {
+        match (self.version, self.stored.language) {
+            // It never judges anything, so it is not prepared for evaluation.
+            (SchemaChoice::Kept(_), Language::Openfga) => {
+                Ok(Arc::new(schema::read(Language::Openfga, &self.stored.text)?))
+            }
+            _ => Ok(Arc::clone(self.basis.ready(self.version)?.plan.schema())),
+        }
+    }
+}
+
+fn kept_version(kept: &KeptSchema) -> SchemaVersion {
+    let KeptSchema { id, bytes, released, .. } = *kept;
+    SchemaVersion { id, written_at: id.written_at(), bytes, released, candidate: !released, model: None, record: None }
+}
+
+impl Services {
+    /// The latest versions, or those before `before`: at most `limit`, or [`limits::SCHEMA_VERSIONS`] if that is 0.
+    pub async fn schema_versions(
+        &self,
+        call: Call,
+        before: Option<SchemaVersionId>,
+        limit: usize,
+    ) -> Result<SchemaVersions, Error> {
+        let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
+        let latest = self.basis(call, Requirement::FullyConsistent).await?;
+        let (zookie, rollout) = (latest.zookie, latest.rollout().map(|(rollout, _)| rollout));
+        let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
+        kept.sort_by_key(|version| Reverse(version.id));
+        let view = Arc::clone(&latest.view);
+        let mut next = match before {
+            None => Some(latest),
+            Some(id) => {
+                // It may have come into force after it was written.
+                let place = self.in_force(call, &latest, id).await?.map(|found| found.stored.revision);
+                match place.unwrap_or(id.written_at()) {
+                    place if place <= zookie.revision => self.before(call, &latest, place).await?,
+                    _ => Some(latest),
+                }
+            }
+        };
+        let mut versions = Vec::new();
+        while versions.len() < most
+            && let Some(basis) = next
+            && let Some(stored) = self.stored_schema(call, &basis).await?
+        {
+            let id = stored.id();
+            let known = kept.iter().find(|kept| kept.id == id).cloned();
+            let model = self.model_of(call, &basis, &stored).await?;
+            versions.push(known.unwrap_or(SchemaVersion {
+                id,
+                written_at: stored.written_at,
+                bytes: stored.text.len() as u64,
+                released: false,
+                candidate: false,
+                model,
+                record: None,
+            }));
+            next = self.before(call, &basis, stored.revision).await?;
+        }
+        let date = move || {
+            for version in versions.iter_mut().chain(&mut kept) {
+                version.record = view.metadata().write_record(version.written_at)?;
+            }
+            Ok(SchemaVersions { versions, kept, rollout, zookie })
+        };
+        self.pool.run(call.deadline, date).await
+    }
+
+    /// The text of a version; a model in its text form, whatever it was written in.
+    pub async fn read_schema_version(&self, call: Call, id: SchemaVersionId) -> Result<Arc<str>, Error> {
+        let StoredSchema { language, text, .. } = self.version(call, id).await?.stored;
+        self.pool.run(call.deadline, move || Ok(shown(language, text))).await
+    }
+
+    /// The changes from one version to another.
+    pub async fn diff_schema_versions(
+        &self,
+        call: Call,
+        from: SchemaVersionId,
+        to: SchemaVersionId,
+    ) -> Result<Vec<SchemaChange>, Error> {
+        let (from, to) = (self.version(call, from).await?, self.version(call, to).await?);
+        let diff = move || {
+            let (from, to) = (from.schema()?, to.schema()?);
+            diff(&from, &to)
+        };
+        self.pool.run(call.deadline, diff).await
+    }
+
+    /// Finds a version that is kept, or that is in force now or in a state that can be read.
+    async fn version(&self, call: Call, id: SchemaVersionId) -> Result<ResolvedVersion, Error> {
+        let latest = self.basis(call, Requirement::FullyConsistent).await?;
+        if let Some(found) = self.kept(call, &latest, id).await? {
+            return Ok(found);
+        }
+        if let Some(found) = self.in_force(call, &latest, id).await? {
+            return Ok(found);
+        }
+        let message = format!("there is no version {id} of the schema, or history no longer contains it");
+        Err(Error::new(ErrorCode::UnknownSchemaVersion, message))
+    }
+
+    /// Finds a version that is kept at the state of `latest`, or was before it was retired.
+    async fn kept(
+        &self,
+        call: Call,
+        latest: &ReadContext,
+        id: SchemaVersionId,
+    ) -> Result<Option<ResolvedVersion>, Error> {
+        let basis = match (latest.kept(id), latest.releases().and_then(|releases| releases.retired(id))) {
+            (Some(_), _) => Some(latest.clone()),
+            (None, Some(retired)) => self.before(call, latest, retired.retired_at).await?,
+            (None, None) => None,
+        };
+        let Some(basis) = basis else { return Ok(None) };
+        let Some(version @ SchemaChoice::Kept(kept_at)) = basis.kept(id) else { return Ok(None) };
+        let view = Arc::clone(&basis.view);
+        let stored = self.pool.run(call.deadline, move || Ok(view.metadata().kept_schema(kept_at)?)).await?;
+        // A kept schema does not record its language, which is that of its store.
+        let stored = stored.map(|stored| StoredSchema { language: call.language, ..stored });
+        Ok(stored.map(|stored| ResolvedVersion { basis, version, stored }))
+    }
+
+    /// Finds a version that is in force at the state of `latest`, or was at an earlier one.
+    async fn in_force(
+        &self,
+        call: Call,
+        latest: &ReadContext,
+        id: SchemaVersionId,
+    ) -> Result<Option<ResolvedVersion>, Error> {
+        let (version, brought) = (SchemaChoice::InForce, id.written_at());
+        // Most came into force when they were written.
+        if brought < latest.zookie.revision
+            && let Some(basis) = self.back(call, latest, brought).await?
+            && let Some(stored) = self.stored_schema(call, &basis).await?
+            && stored.id() == id
+        {
+            return Ok(Some(ResolvedVersion { basis, version, stored }));
+        }
+        // It may be older than history, or have come into force later.
+        let mut next = Some(latest.clone());
+        while let Some(basis) = next
+            && let Some(stored) = self.stored_schema(call, &basis).await?
+        {
+            if stored.id() == id {
+                return Ok(Some(ResolvedVersion { basis, version, stored }));
+            }
+            next = match stored.revision > brought {
+                true => self.before(call, &basis, stored.revision).await?,
+                false => None,
+            };
+        }
+        Ok(None)
+    }
+
+    /// The state before the entry at `revision`, if it can be read.
+    async fn before(&self, call: Call, basis: &ReadContext, revision: Revision) -> Result<Option<ReadContext>, Error> {
+        match revision.index().checked_sub(1) {
+            Some(index) => self.back(call, basis, Revision::new(index)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn stored_schema(&self, call: Call, basis: &ReadContext) -> Result<Option<StoredSchema>, Error> {
+        let view = Arc::clone(&basis.view);
+        self.pool.run(call.deadline, move || Ok(view.metadata().schema()?)).await
+    }
+
+    /// The model id of the active schema at `basis`.
+    async fn model_of(
+        &self,
+        call: Call,
+        basis: &ReadContext,
+        stored: &StoredSchema,
+    ) -> Result<Option<ModelUlid>, Error> {
+        if stored.language == Language::Spicedb {
+            return Ok(None);
+        }
+        let (view, after) = (Arc::clone(&basis.view), Revision::new(stored.revision.index().saturating_add(1)));
+        let newest = self.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
+        Ok(newest.map(|model| model.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::CommandBody;
+
+    use super::*;
+    use crate::testing::{SCHEMA, TestNode, call};
+
+    fn texts() -> [String; 3] {
+        let with = |more: &str| format!("{SCHEMA} {more}");
+        [with(""), with("definition folder {}"), with("definition folder { relation parent: folder }")]
+    }
+
+    async fn ids(services: &Services, before: Option<SchemaVersionId>, limit: usize) -> Vec<SchemaVersionId> {
+        let answer = services.schema_versions(call(), before, limit).await.expect("there");
+        answer.versions.iter().map(|version| version.id).collect()
+    }
+
+    #[tokio::test]
+    async fn versions_are_listed_newest_first_and_read_as_they_were_written() {
+        let (_, services) = TestNode::start();
+        assert_eq!(ids(&services, None, 0).await, []);
+        let mut written = Vec::new();
+        for text in texts() {
+            written.push(services.write_schema(call(), text).await.expect("valid").zookie.revision);
+        }
+        written.reverse();
+        let all = ids(&services, None, 0).await;
+        assert_eq!(all.iter().map(|id| id.written_at()).collect::<Vec<_>>(), written);
+        assert_eq!(
+            (ids(&services, None, 2).await, ids(&services, Some(all[1]), 0).await),
+            (all[..2].to_vec(), all[2..].to_vec())
+        );
+        for (id, text) in all.iter().zip(texts().iter().rev()) {
+            assert_eq!(id.to_string().parse(), Ok(*id));
+            assert_eq!(services.read_schema_version(call(), *id).await.expect("there").as_ref(), text);
+        }
+        let changes = services.diff_schema_versions(call(), all[2], all[0]).await.expect("there");
+        assert_eq!(changes.len(), 1, "{changes:?}");
+        let back = services.diff_schema_versions(call(), all[0], all[1]).await.expect("there");
+        assert!(matches!(back.as_slice(), [SchemaChange::RelationRemoved(_)]), "{back:?}");
+    }
+
+    /// The version that was in force when history begins belongs to it, however old it is.
+    #[tokio::test]
+    async fn a_version_is_there_for_as_long_as_history_shows_it() {
+        let (node, services) = TestNode::start();
+        for text in texts() {
+            services.write_schema(call(), text).await.expect("valid");
+        }
+        let all = ids(&services, None, 0).await;
+        for (oldest, left) in [(all[2].written_at(), 3), (all[1].written_at(), 2), (node.applied(), 1)] {
+            node.apply(CommandBody::AdvanceWatermark { oldest });
+            assert_eq!(ids(&services, None, 0).await, all[..left], "from {oldest}");
+            for (position, id) in all.iter().enumerate() {
+                let read = services.read_schema_version(call(), *id).await;
+                let expected = if position < left { None } else { Some(ErrorCode::UnknownSchemaVersion) };
+                assert_eq!(read.err().map(|error| error.code), expected, "{id} from {oldest}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn another_text_at_the_same_place_is_another_version() {
+        let (_, services) = TestNode::start();
+        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let [id] = ids(&services, None, 0).await[..] else { panic!("there is one") };
+        let other = SchemaVersionId::new(id.written_at(), "definition user {}");
+        let error = services.read_schema_version(call(), other).await.expect_err("it was never written here");
+        assert_eq!(error.code, ErrorCode::UnknownSchemaVersion);
+    }
+}

@@ -1,0 +1,112 @@
+//! Answers given checks by the active schema and by another one, all at one revision.
+
+use std::collections::BTreeSet;
+
+use quorate_consistency::{AnswerTypes, Zookie};
+use quorate_core::engine::{self, Budget, CancelToken, CheckItem};
+use quorate_core::model::{Decision, Error, ErrorCode};
+
+use super::super::check::EvaluationContext;
+use super::super::read_context::{ReadContext, SchemaChoice};
+use super::super::schema_cache::ReadySchema;
+use super::super::tuples::validation::check_count;
+use super::super::{Call, Consistency, ItemAnswer, Services};
+use super::{DecisionChange, Difference, OtherSchema};
+
+/// Checks that are answered at once.
+const AT_ONCE: usize = 256;
+/// Differences that are explained; the others only have their answers.
+const EXPLAINED: usize = 100;
+
+/// What another schema would do with some checks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Comparison {
+    /// The name of the other schema.
+    pub name: String,
+    /// The checks that it would answer differently, each with its position among all.
+    pub differences: Vec<(usize, Difference)>,
+    /// The number of checks that neither schema can answer.
+    pub unanswered: usize,
+    /// The state that all answers are based on.
+    pub zookie: Zookie,
+}
+
+impl Services {
+    /// Answers `items` by the active schema, and by `other`.
+    pub async fn compare_checks(
+        &self,
+        call: Call,
+        consistency: &Consistency,
+        other: OtherSchema,
+        items: Vec<CheckItem>,
+    ) -> Result<Comparison, Error> {
+        check_count(items.len())?;
+        let (name, other) = self.other_schema(call, other).await?;
+        let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
+        let scope = AnswerTypes::Types(types.into_iter().collect());
+        let basis = self.basis_of_question(call, consistency.into(), scope).await?;
+        let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: basis.zookie };
+        for (number, items) in items.chunks(AT_ONCE).enumerate() {
+            let (basis, other, items) = (basis.clone(), other.clone(), items.to_vec());
+            let explained = EXPLAINED.saturating_sub(compared.differences.len());
+            let compare = move |waiter: &CancelToken| compare(basis, &other, &items, explained, waiter);
+            let (differences, unanswered) = self.pool.evaluate(call.deadline, compare).await?;
+            let first = number * AT_ONCE;
+            compared.differences.extend(differences.into_iter().map(|(at, difference)| (first + at, difference)));
+            compared.unanswered += unanswered;
+        }
+        Ok(compared)
+    }
+}
+
+/// The differences, the first of them explained, and the number of checks that neither schema can answer.
+fn compare(
+    basis: ReadContext,
+    other: &ReadySchema,
+    items: &[CheckItem],
+    explained: usize,
+    waiter: &CancelToken,
+) -> Result<(Vec<(usize, Difference)>, usize), Error> {
+    let part = EvaluationContext(basis);
+    let budget = Budget::on_behalf_of(waiter.clone());
+    let current = part.ready(SchemaChoice::InForce)?;
+    let other = &other.beside(&current);
+    let (answered, tried) = (decide(&part, &current, items, &budget)?, decide(&part, other, items, &budget)?);
+    let (mut differences, mut unanswered) = (Vec::new(), 0);
+    for (at, (item, (answer, tried))) in items.iter().zip(answered.into_iter().zip(tried)).enumerate() {
+        let Some(would) = DecisionChange::of(answer.as_ref(), tried.as_ref()) else {
+            unanswered += usize::from(answer.is_err());
+            continue;
+        };
+        let difference = if differences.len() < explained {
+            Difference::explain(&part.0, other, item.clone(), would, &budget)
+        } else {
+            let plain = |decision| ItemAnswer { decision, explained: None };
+            let (answered, tried) = (answer.map(plain), tried.map(plain));
+            Difference { would, item: item.clone(), answered, tried, zookie: part.0.zookie }
+        };
+        differences.push((at, difference));
+    }
+    Ok((differences, unanswered))
+}
+
+fn decide(
+    part: &EvaluationContext,
+    ready: &ReadySchema,
+    items: &[CheckItem],
+    budget: &Budget,
+) -> Result<Vec<Result<Decision, Error>>, Error> {
+    let outcomes =
+        engine::check_bulk(&ready.plan, &*part.0.view.tuples(), items, part.0.now, &part.0.suspended, budget)
+            .into_iter();
+    let answers: Vec<Result<Decision, Error>> = outcomes.map(|outcome| Ok(outcome?.decision)).collect();
+    // Running out of time is no difference.
+    match answers
+        .iter()
+        .filter_map(|answer| answer.as_ref().err())
+        .find(|error| error.code == ErrorCode::DeadlineExceeded)
+    {
+        Some(late) => Err(late.clone()),
+        None => Ok(answers),
+    }
+}

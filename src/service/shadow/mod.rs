@@ -1,0 +1,210 @@
+//! Shadows: a part of a store's checks is also evaluated under another schema. The answer neither waits for that nor
+//! depends on it. Differences are counted, and some are kept with both explanations.
+//!
+//! The log determines that schema, so it is the same on all nodes, whatever restarts. Each node has its own results.
+//!
+//! Read in this order: this file (which checks) → `worker` (when) → `stats` (the results) → `difference`. `compare`
+//! evaluates given checks, such as those in a file.
+
+mod compare;
+mod difference;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+use std::sync::Arc;
+
+pub use compare::Comparison;
+pub use difference::{DecisionChange, Difference};
+use quorate_consistency::Requirement;
+use quorate_core::engine::CheckItem;
+use quorate_core::model::{Decision, Error, ErrorCode, Revision, RolloutShare, limits};
+use quorate_raft::{FeatureLevel, SetShadow, ShadowDefinition, ShadowRefusal};
+pub use stats::DifferenceCount;
+use stats::ShadowStats;
+use worker::ShadowJob;
+pub(super) use worker::ShadowWorker;
+
+use super::idempotency::settled;
+use super::read_context::ReadContext;
+use super::schema::{read_written, unreadable_at};
+use super::schema_cache::ReadySchema;
+use super::{Call, ItemAnswer, SchemaVersionId, Services};
+
+/// Limit for the name of a schema that is not a version.
+const NAME_CHARS: usize = 200;
+
+/// Another schema than the active one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OtherSchema {
+    /// A version of the store.
+    Version(SchemaVersionId),
+    /// A text that the caller has.
+    Text {
+        /// The caller's name for it.
+        name: String,
+        /// The whole text.
+        text: String,
+    },
+}
+
+/// The schema that checks are tried with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShadowSchema {
+    /// A version, or the caller's name for the schema.
+    pub name: String,
+    /// The part of the checks that are tried.
+    pub share: RolloutShare,
+    /// The entry that started it.
+    pub since: Revision,
+}
+
+/// The results on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ShadowReport {
+    /// The schema that is tried; `None` if there is no shadow.
+    pub tried: Option<ShadowSchema>,
+    /// Checks that were answered by both schemas.
+    pub compared: u64,
+    /// Checks that were not tried for lack of time.
+    pub dropped: u64,
+    /// The numbers of checks that were answered differently, by kind.
+    pub differences: Vec<DifferenceCount>,
+}
+
+/// A check that will be tried once it is answered.
+pub(super) struct SampledCheck {
+    stats: Arc<ShadowStats>,
+    basis: ReadContext,
+    item: CheckItem,
+}
+
+impl Services {
+    /// Tries a part of the store's checks with `other`, from now on. Replaces the store's previous shadow.
+    pub async fn start_shadow(
+        &self,
+        call: Call,
+        other: OtherSchema,
+        share: RolloutShare,
+    ) -> Result<ShadowSchema, Error> {
+        self.require_level(call.deadline, FeatureLevel::SHADOWS, "no shadow was started: that needs").await?;
+        if share == RolloutShare::NONE {
+            const NOTHING: &str = "a shadow needs a share above 0%; `quorate schema shadow stop` stops it";
+            return Err(Error::new(ErrorCode::InvalidArgument, NOTHING));
+        }
+        let (name, ready) = self.other_schema(call, other).await?;
+        let trial =
+            ShadowDefinition { name: name.clone(), language: call.language, text: ready.text.to_string(), share };
+        let set = SetShadow { store: call.store, trial: Some(trial) };
+        let set = settled::<SetShadow>(self.propose(call, set.into()).await?)?;
+        match set.outcome {
+            Ok(()) => {
+                self.written(call.store, set.revision, set.repeated)?;
+                Ok(ShadowSchema { name, share, since: set.revision })
+            }
+            Err(ShadowRefusal::TooMany { limit }) => {
+                let message = format!(
+                    "no shadow was started: the limit of {limit} in all stores together is reached; stop one first"
+                );
+                Err(Error::new(ErrorCode::ResourceExhausted, message))
+            }
+        }
+    }
+
+    /// Ends the shadow of the store, and returns it if there was one.
+    pub async fn stop_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
+        let running = self.running_shadow(call).await?;
+        if running.is_some() {
+            let set = SetShadow { store: call.store, trial: None };
+            let set = settled::<SetShadow>(self.propose(call, set.into()).await?)?;
+            self.written(call.store, set.revision, set.repeated)?;
+        }
+        Ok(running)
+    }
+
+    /// The results on this node since the shadow, or the node, was started.
+    pub async fn shadow_report(&self, call: Call) -> Result<ShadowReport, Error> {
+        let Some(tried) = self.running_shadow(call).await? else { return Ok(ShadowReport::default()) };
+        let stats = self.shadows.stats_of(call.store, tried.since);
+        let found = stats.map(|stats| stats.report()).unwrap_or_default();
+        Ok(ShadowReport { tried: Some(tried), ..found })
+    }
+
+    /// Some of the checks that were answered differently on this node, with both explanations.
+    pub async fn shadow_differences(&self, call: Call) -> Result<Vec<Difference>, Error> {
+        let Some(tried) = self.running_shadow(call).await? else { return Ok(Vec::new()) };
+        let stats = self.shadows.stats_of(call.store, tried.since);
+        Ok(stats.map(|stats| stats.examples()).unwrap_or_default())
+    }
+
+    /// The running shadow, once everything acknowledged before is applied here.
+    async fn running_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
+        self.basis(call, Requirement::FullyConsistent).await?;
+        let running = self.views()?.shadow(call.store);
+        Ok(running.map(|shadow| ShadowSchema {
+            name: shadow.trial.name.clone(),
+            share: shadow.trial.share,
+            since: shadow.since,
+        }))
+    }
+
+    /// Prepares a schema for use, and returns it with its name.
+    async fn other_schema(&self, call: Call, other: OtherSchema) -> Result<(String, Arc<ReadySchema>), Error> {
+        let (name, text) = match other {
+            OtherSchema::Version(id) => (id.to_string(), self.read_schema_version(call, id).await?),
+            OtherSchema::Text { name, text } => (name.chars().take(NAME_CHARS).collect(), text.into()),
+        };
+        if text.len() > limits::SCHEMA_BYTES {
+            let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        let level = self.views()?.level();
+        let read = move || {
+            let schema = read_written(call.language, &text)?;
+            match unreadable_at(level, &schema) {
+                Some(reason) => Err(Error::new(ErrorCode::SchemaParse, reason)),
+                None => Ok(Arc::new(ReadySchema::new(None, Arc::clone(&text), schema))),
+            }
+        };
+        Ok((name, self.pool.run(call.deadline, read).await?))
+    }
+
+    /// Picks a check that is about to be answered, if it is to be tried. Without a shadow, costs one read of memory.
+    pub(super) fn pick(&self, basis: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
+        let views = self.views().ok()?;
+        let shadow = views.shadow(basis.store)?;
+        let stats = self.shadows.stats(basis.store, &shadow, views);
+        stats.takes_next().then(|| SampledCheck { stats, basis: basis.clone(), item: item.clone() })
+    }
+
+    /// Tries a picked check, now that it is answered.
+    pub(super) fn try_picked(&self, picked: Option<SampledCheck>, answer: &Decision) {
+        if let Some(SampledCheck { stats, basis, item }) = picked {
+            self.try_beside(ShadowJob { stats, basis, answered: vec![(item, answer.clone())] });
+        }
+    }
+
+    /// Tries a part of many checks that were answered together.
+    pub(super) fn try_some(&self, basis: &ReadContext, items: &[CheckItem], answers: &[Result<ItemAnswer, Error>]) {
+        let Ok(views) = self.views() else { return };
+        let Some(shadow) = views.shadow(basis.store) else { return };
+        let stats = self.shadows.stats(basis.store, &shadow, views);
+        let answered = items.iter().zip(answers);
+        let answered = answered.filter_map(|(item, answer)| Some((item, &answer.as_ref().ok()?.decision)));
+        let picked = answered.filter(|_| stats.takes_next());
+        let answered: Vec<_> = picked.map(|(item, decision)| (item.clone(), decision.clone())).collect();
+        if !answered.is_empty() {
+            self.try_beside(ShadowJob { stats, basis: basis.clone(), answered });
+        }
+    }
+
+    fn try_beside(&self, parcel: ShadowJob) {
+        // If the network threads are late, the node has too much to do already.
+        if self.pool.has_time() {
+            self.shadows.take(parcel);
+        } else {
+            parcel.drop_all();
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! A shadow finds what another schema would do, changes no answer, and is the same on every node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{Language, StoreId, UpdateKind};
+use quorate_raft::Shadow;
+
+use super::stats::ShadowStats;
+use super::*;
+use crate::testing::{SCHEMA, TestNode, call, key, update};
+use crate::{Consistency, Explain, WriteTuples};
+
+/// [`SCHEMA`] with two mistakes: viewers cannot view, but can edit.
+const MISTAKEN: &str = "
+    definition user {}
+    definition group { relation member: user }
+    definition document {
+        relation owner: user
+        relation viewer: user | user:* | group#member
+        permission view = owner
+        permission edit = owner + viewer
+    }";
+
+fn item(text: &str) -> CheckItem {
+    let key = key(text);
+    CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context: CaveatContext::new() }
+}
+
+fn mistaken() -> OtherSchema {
+    OtherSchema::Text { name: "next.zed".to_owned(), text: MISTAKEN.to_owned() }
+}
+
+async fn started() -> (Arc<TestNode>, Arc<Services>) {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::SHADOWS);
+    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let updates = ["document:a#viewer@user:tom", "document:a#owner@user:amy"].map(|it| update(UpdateKind::Touch, it));
+    let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
+    services.write_tuples(call(), write).await.expect("valid");
+    (node, services)
+}
+
+/// Asks until `least` checks were tried, and a difference was found if there is to be one: checks are dropped if there
+/// is no time for them.
+async fn found(services: &Services, asked: &[&str], least: u64, with_difference: bool) -> ShadowReport {
+    loop {
+        for text in asked {
+            assert_eq!(decide(services, text).await, Decision::Allowed, "no answer depends on it");
+        }
+        let report = services.shadow_report(call()).await.expect("it answers");
+        if report.compared >= least && (!with_difference || !report.differences.is_empty()) {
+            return report;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn decide(services: &Services, text: &str) -> Decision {
+    let answer = services.check(call(), &Consistency::FullyConsistent, item(text), Explain::No).await;
+    answer.expect("it answers").answer.decision
+}
+
+fn kinds(report: &ShadowReport) -> Vec<(String, DecisionChange)> {
+    let kind = |one: &DifferenceCount| (format!("{}#{}", one.object_type, one.permission), one.would);
+    report.differences.iter().map(kind).collect()
+}
+
+#[tokio::test]
+async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
+    let (_, services) = started().await;
+    assert_eq!(services.shadow_report(call()).await, Ok(ShadowReport::default()));
+    let tried = services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    let (tom, amy) = ("document:a#view@user:tom", "document:a#view@user:amy");
+    let report = found(&services, &[tom, amy], 6, true).await;
+    assert_eq!(report.tried.as_ref(), Some(&tried));
+    assert_eq!(kinds(&report), [("document#view".to_owned(), DecisionChange::Deny)]);
+    assert!(report.differences[0].checks < report.compared, "only what `tom` may");
+    let differences = services.shadow_differences(call()).await.expect("it answers");
+    let [difference] = &differences[..] else { panic!("the same check once: {differences:?}") };
+    assert_eq!((&difference.item, difference.would), (&item(tom), DecisionChange::Deny));
+    let (now, then) = (difference.answered.as_ref().expect("an answer"), difference.tried.as_ref().expect("an answer"));
+    assert_eq!((&now.decision, &then.decision), (&Decision::Allowed, &Decision::Denied));
+    let rests_on = |answer: &ItemAnswer| answer.explained.as_ref().map(|it| !it.explanation.root.steps.is_empty());
+    assert_eq!(rests_on(now), Some(true), "the relationship that it rests on");
+
+    assert_eq!(services.stop_shadow(call()).await, Ok(Some(tried)));
+    assert_eq!(services.stop_shadow(call()).await, Ok(None));
+    decide(&services, tom).await;
+    assert_eq!(services.shadow_report(call()).await, Ok(ShadowReport::default()));
+}
+
+#[tokio::test]
+async fn each_check_of_a_bulk_is_tried_and_what_has_no_answer_is_not() {
+    let (_, services) = started().await;
+    services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    let asked = ["document:a#view@user:tom", "document:a#absent@user:tom", "document:b#view@user:tom"];
+    let items = asked.map(item).to_vec();
+    loop {
+        let bulk = services.check_bulk(call(), &Consistency::FullyConsistent, items.clone(), Explain::No).await;
+        assert_eq!(bulk.expect("it answers").answers.iter().filter(|answer| answer.is_ok()).count(), 2);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let report = services.shadow_report(call()).await.expect("it answers");
+        if report.compared >= 2 {
+            assert_eq!(kinds(&report), [("document#view".to_owned(), DecisionChange::Deny)]);
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_shadow_begins_anew_and_a_version_can_be_one() {
+    let (_, services) = started().await;
+    services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    let asked = ["document:a#view@user:tom"];
+    found(&services, &asked, 1, true).await;
+    let versions = services.schema_versions(call(), None, 0).await.expect("there").versions;
+    let current = OtherSchema::Version(versions[0].id);
+    let tried = services.start_shadow(call(), current, RolloutShare::WHOLE).await.expect("it is in force");
+    assert_eq!(tried.name, versions[0].id.to_string());
+    let report = found(&services, &asked, 1, false).await;
+    assert_eq!((report.tried.as_ref(), kinds(&report)), (Some(&tried), vec![]));
+}
+
+#[tokio::test]
+async fn what_cannot_be_tried_is_refused_with_the_reason() {
+    let (node, services) = TestNode::start();
+    let start = |other, share| services.start_shadow(call(), other, share);
+    let early = start(mistaken(), RolloutShare::WHOLE).await.expect_err("not all could apply it");
+    assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 5"), "{early:?}");
+    node.raise(FeatureLevel::SHADOWS);
+    assert_eq!(start(mistaken(), RolloutShare::NONE).await.expect_err("nothing").code, ErrorCode::InvalidArgument);
+    let broken = OtherSchema::Text { name: String::new(), text: "definition".to_owned() };
+    assert_eq!(start(broken, RolloutShare::WHOLE).await.expect_err("no schema").code, ErrorCode::SchemaParse);
+}
+
+#[tokio::test]
+async fn checks_of_a_file_are_compared_at_one_revision() {
+    let (_, services) = started().await;
+    let asked = [
+        "document:a#view@user:tom",
+        "document:a#view@user:amy",
+        "document:a#edit@user:tom",
+        "document:a#viewer@user:tom",
+        "document:a#absent@user:tom",
+    ];
+    let items = asked.map(item).to_vec();
+    let compared = services.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), items).await;
+    let compared = compared.expect("it answers");
+    let found: Vec<_> = compared.differences.iter().map(|(at, difference)| (*at, difference.would)).collect();
+    assert_eq!(found, [(0, DecisionChange::Deny), (2, DecisionChange::Allow)], "`edit` is new");
+    assert_eq!((compared.unanswered, compared.name.as_str()), (1, "next.zed"));
+    assert!(compared.differences.iter().all(|(_, difference)| difference.zookie == compared.zookie));
+    let many = vec![item(asked[0]); limits::CHECKS_PER_BULK + 1];
+    let refused = services.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), many).await;
+    assert_eq!(refused.expect_err("too many").code, ErrorCode::TooManyChecks);
+}
+
+#[test]
+fn a_part_is_taken_evenly_whatever_pattern_checks_come_in() {
+    let node: Arc<dyn quorate_consistency::ViewSource> = Arc::new(TestNode::default());
+    let of = |text: &str| {
+        let trial = ShadowDefinition {
+            name: String::new(),
+            language: Language::Spicedb,
+            text: String::new(),
+            share: text.parse().expect("a share"),
+        };
+        ShadowStats::new(StoreId::DEFAULT, Arc::new(Shadow { since: Revision::new(1), trial }), Arc::downgrade(&node))
+    };
+    for (share, expected) in [("100%", 20_000), ("5%", 1_000), ("0.5%", 100)] {
+        let stats = of(share);
+        let taken: Vec<usize> = (0..20_000).filter(|_| stats.takes_next()).collect();
+        assert!(taken.len().abs_diff(expected) <= 3, "{share}: {}", taken.len());
+        // Every twentieth check is of another kind, and its part is the same.
+        let of_a_kind = taken.iter().filter(|at| *at % 20 == 7).count();
+        assert!(of_a_kind.abs_diff(expected / 20) <= 3, "{share}: {of_a_kind}");
+    }
+}
+
+#[test]
+fn only_what_a_client_would_notice_differs() {
+    use Decision::{Allowed, Denied};
+    let open = |name: &str| Decision::Conditional { missing: vec![name.to_owned()] };
+    let error = || Error::new(ErrorCode::UnknownRelation, "no such");
+    let would = |a: Result<Decision, Error>, b: Result<Decision, Error>| DecisionChange::of(a.as_ref(), b.as_ref());
+    for (answered, tried, expected) in [
+        (Ok(Allowed), Ok(Allowed), None),
+        (Ok(open("a")), Ok(open("b")), None),
+        (Err(error()), Err(error()), None),
+        (Ok(Allowed), Ok(Denied), Some(DecisionChange::Deny)),
+        (Ok(open("a")), Ok(Denied), Some(DecisionChange::Deny)),
+        (Ok(Denied), Ok(Allowed), Some(DecisionChange::Allow)),
+        (Ok(open("a")), Ok(Allowed), Some(DecisionChange::Allow)),
+        (Ok(Allowed), Ok(open("a")), Some(DecisionChange::Depend)),
+        (Ok(Denied), Ok(open("a")), Some(DecisionChange::Depend)),
+        (Ok(Denied), Err(error()), Some(DecisionChange::Fail)),
+        (Err(error()), Ok(Allowed), Some(DecisionChange::Allow)),
+    ] {
+        let text = format!("{answered:?} {tried:?}");
+        assert_eq!(would(answered, tried), expected, "{text}");
+    }
+}

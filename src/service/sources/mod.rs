@@ -1,0 +1,146 @@
+//! Sources of relationships, for connectors and their operators.
+//!
+//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `reconcile` (rows that were not sent
+//! again), `retry` (rows that wait or failed), `wait` (checks that must see a commit), `rows` and this file (what is stored).
+
+mod ingest;
+mod lease;
+mod reconcile;
+mod removal;
+mod retry;
+mod row_log;
+mod rows;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::sync::Arc;
+
+pub use ingest::IngestResult;
+pub use lease::{OpenRequest, OpenResult, SourceRegistration};
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, ErrorCode, SourceName, StoreId, TypeRelation};
+use quorate_raft::{
+    ChangeRefusal, ChangeSource, FeatureLevel, ProposalResult, SourceChange, SourceRefusal, SourceReport,
+};
+pub use quorate_raft::{
+    Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
+    SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
+};
+pub use reconcile::{SweepAnswer, SweepConfirmation, SweepRequest, SweepResult};
+pub use removal::RemovalProgress;
+pub use retry::RetryResult;
+pub use rows::{ReadRows, RowPage};
+pub use wait::WaitForSource;
+
+use self::row_log::EntryRows;
+use super::idempotency::settled;
+use super::{Call, Services};
+
+/// A source in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedSource {
+    /// Its name.
+    pub name: SourceName,
+    /// Its state.
+    pub state: SourceState,
+    /// Whether a connector holds it now.
+    pub is_held: bool,
+    /// The first state that includes its position.
+    pub zookie: Zookie,
+}
+
+/// The outcome of a change to a source, unless it was refused because of the schema.
+type SourceChangeResult = (Result<SourceReport, SourceRefusal>, ProposalResult<ChangeSource>);
+
+fn unknown(source: &SourceName) -> Error {
+    Error::new(ErrorCode::UnknownSource, format!("there is no source {source}; register it first"))
+        .with("source", source)
+}
+
+/// The error for a relation that the source does not own.
+fn not_owned(source: &SourceName, relation: &TypeRelation) -> Error {
+    let message =
+        format!("nothing was changed: the source {source} does not own {relation}; register it with this relation");
+    Error::new(ErrorCode::InvalidArgument, message).with("source", source).with("relation", relation)
+}
+
+/// The error for a refusal which shows that the caller and this node disagree on the state of the source.
+fn unexpected(source: &SourceName, refusal: &SourceRefusal) -> Error {
+    Error::new(
+        ErrorCode::Conflict,
+        format!("the source {source} was changed at the same time ({refusal:?}); try again"),
+    )
+}
+
+impl Services {
+    /// Refuses sources if not every member of the cluster could apply their changes.
+    async fn require_sources(&self, call: Call) -> Result<(), Error> {
+        self.require_level(call.deadline, FeatureLevel::INGESTION, "sources need").await
+    }
+
+    /// Finds a source in a state that satisfies `requirement`.
+    async fn find_source(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        source: &SourceName,
+    ) -> Result<SourceState, Error> {
+        self.require_sources(call).await?;
+        self.read_context(call, requirement).await?;
+        let views = Arc::clone(self.views()?);
+        let name = source.clone();
+        let find = move || Ok(quorate_raft::find_source(views.ledger(), call.store, &name)?);
+        self.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
+    }
+
+    /// Makes a change to a source that no schema judges.
+    async fn change_source(
+        &self,
+        call: Call,
+        source: &SourceName,
+        change: SourceChange,
+    ) -> Result<SourceChangeResult, Error> {
+        let mut rows = EntryRows::of_change(&change);
+        self.read_rows_before(call, source, rows.as_mut()).await;
+        let change = ChangeSource { store: call.store, source: source.clone(), change };
+        let done = settled::<ChangeSource>(self.propose(call, change.into()).await?)?;
+        self.note_rows(call, source, rows.filter(|_| done.outcome.is_ok()), done.revision).await;
+        let outcome = match done.outcome.clone() {
+            Ok(report) => Ok(report),
+            Err(ChangeRefusal::Source(SourceRefusal::Unknown)) => return Err(unknown(source)),
+            Err(ChangeRefusal::Source(refusal)) => Err(refusal),
+            Err(ChangeRefusal::SchemaChanged { .. }) => {
+                const MESSAGE: &str = "nothing was changed: the schema changed at the same time; try again";
+                return Err(Error::new(ErrorCode::Conflict, MESSAGE));
+            }
+        };
+        Ok((outcome, done))
+    }
+
+    /// The first state that includes the change.
+    fn changed(&self, store: StoreId, done: &ProposalResult<ChangeSource>) -> Result<Zookie, Error> {
+        Ok(self.written(store, done.revision, done.repeated)?.zookie)
+    }
+
+    /// The sources of the store, or one of them.
+    pub async fn list_sources(&self, call: Call, only: Option<SourceName>) -> Result<Vec<ListedSource>, Error> {
+        self.require_sources(call).await?;
+        self.basis(call, Requirement::FullyConsistent).await?;
+        let views = Arc::clone(self.views()?);
+        let list = move || Ok(quorate_raft::sources(views.ledger(), call.store)?);
+        let mut found = self.pool.run(call.deadline, list).await?;
+        if let Some(only) = only {
+            found.retain(|(name, _)| *name == only);
+            if found.is_empty() {
+                return Err(unknown(&only));
+            }
+        }
+        let now = self.views()?.now();
+        let shown = |(name, state): (SourceName, SourceState)| {
+            let (is_held, zookie) = (state.is_held(now), self.zookie(call.store, state.stored_at)?);
+            Ok(ListedSource { name, state, is_held, zookie })
+        };
+        found.into_iter().map(shown).collect()
+    }
+}

@@ -1,0 +1,407 @@
+//! Reconciling a source: finds what its connector did not send again. It is checked again where the log is applied.
+//!
+//! The cursor has the next position. Without it, more is searched than necessary, but nothing else is removed.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{
+    Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
+};
+use quorate_raft::{SourceChange, SourceRefusal, SweepStep};
+use quorate_storage::store::ReadView;
+use serde::{Deserialize, Serialize};
+
+use super::{Ingest, IngestResult, Phase, SourceLeaseToken, SourceState, unexpected};
+use crate::{Call, Services};
+
+/// Rows, and relationships, that one entry removes at most.
+const ROWS: usize = 2_000;
+/// Stored rows that one call reads.
+const MAX_ROWS_READ: usize = 200_000;
+/// The share of the rows that may be removed by default, in hundredths of a percent.
+const SHARE: u32 = 500;
+const WHOLE: u32 = 10_000;
+/// Limits for the examples of what would be removed.
+const EXAMPLES: usize = 5;
+const EXAMPLE_CHARS: usize = 300;
+const CURSOR_BYTES: usize = 32 << 10;
+
+/// A connector's request for a part of a sweep.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SweepRequest {
+    /// The source.
+    pub source: SourceName,
+    /// The session of the connector.
+    pub session: SourceLeaseToken,
+    /// The version as of which the rows are deleted.
+    pub version: u64,
+    /// The share that may be removed, in hundredths of a percent; 0 for the default.
+    pub share: u32,
+    /// Whether all rows may be removed.
+    pub confirmed: bool,
+    /// The cursor from the previous answer.
+    pub cursor: Vec<u8>,
+}
+
+/// The result of a request for a part of a sweep.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SweepAnswer {
+    /// Some of it was removed, or all that was left.
+    Swept(SweepResult),
+    /// Another connector holds the source.
+    Lost(SourceLeaseToken),
+    /// A person should look at it first.
+    Asks(SweepConfirmation),
+}
+
+/// What was removed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SweepResult {
+    /// Whether the reconcile has ended.
+    pub done: bool,
+    /// The cursor to continue with, if not.
+    pub cursor: Vec<u8>,
+    /// Rows that were removed.
+    pub rows: u64,
+    /// Relationships that no row gives, and that were removed.
+    pub relationships: u64,
+    /// The first state without them.
+    pub zookie: Zookie,
+}
+
+/// What would be removed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SweepConfirmation {
+    /// Rows that would be removed.
+    pub rows: u64,
+    /// The number of all rows.
+    pub of_rows: u64,
+    /// Relationships that no row gives.
+    pub relationships: u64,
+    /// The number of relationships that were searched in the source's relations.
+    pub of_relationships: u64,
+    /// Examples of both.
+    pub examples: Vec<String>,
+}
+
+/// The position of a sweep.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum SweepPosition {
+    /// Nothing is removed yet: first, the relationships that others wrote are counted.
+    Look(StrayCount),
+    /// After this row.
+    Row {
+        after: Option<RowName>,
+        /// Whether there may be relationships that others wrote.
+        strays: bool,
+    },
+    /// In this relation of the source, after this relationship.
+    Stray(usize, Option<TupleKey>),
+}
+
+/// The relationships counted so far, in relations that the source has owned only lately.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct StrayCount {
+    /// The position of the current relation in the source's list.
+    relation: usize,
+    /// The last relationship that was read.
+    after: Option<TupleKey>,
+    /// The number that others wrote.
+    strays: u64,
+    /// The number of all.
+    all: u64,
+    examples: Vec<String>,
+}
+
+impl SweepPosition {
+    fn of(cursor: &[u8]) -> Result<Self, Error> {
+        const MESSAGE: &str = "the cursor is not from this call; use the one from the last answer, or none";
+        let damaged = || Error::new(ErrorCode::InvalidCursor, MESSAGE);
+        match cursor {
+            [] => Ok(Self::Row { after: None, strays: true }),
+            long if long.len() > CURSOR_BYTES => Err(damaged()),
+            cursor => serde_json::from_slice(cursor).map_err(|_| damaged()),
+        }
+    }
+
+    fn cursor(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("names are text")
+    }
+}
+
+/// The rows and relationships to remove next, and the position to continue at; `None` at the end.
+type SweepBatch = (Vec<RowName>, Vec<TupleKey>, Option<SweepPosition>);
+
+impl Services {
+    /// Begins a reconcile: from now on, rows are sent again. Returns their number, or the current session if another
+    /// connector holds the source.
+    pub async fn begin_reconcile(
+        &self,
+        call: Call,
+        source: SourceName,
+        session: SourceLeaseToken,
+        position: Vec<u8>,
+    ) -> Result<Result<u64, SourceLeaseToken>, Error> {
+        self.require_sources(call).await?;
+        let most = limits::SOURCE_POSITION_BYTES;
+        if position.len() > most {
+            let message = format!("position has {} bytes; the limit is {most}", position.len());
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        let begin = SourceChange::BeginReconcile { session, position };
+        let (outcome, done) = self.change_source(call, &source, begin).await?;
+        match outcome {
+            Ok(report) => self.changed(call.store, &done).map(|_| Ok(report.counts.unsent)),
+            Err(SourceRefusal::Lost(session)) => Ok(Err(session)),
+            Err(refusal) => Err(unexpected(&source, &refusal)),
+        }
+    }
+
+    /// Allows the current reconcile to remove whatever it finds; `false` if there is none.
+    pub async fn confirm_sweep(&self, call: Call, source: SourceName) -> Result<bool, Error> {
+        self.require_sources(call).await?;
+        let (outcome, done) = self.change_source(call, &source, SourceChange::ConfirmSweep).await?;
+        match outcome {
+            Ok(_) => self.changed(call.store, &done).map(|_| true),
+            Err(SourceRefusal::NoReconcile) => Ok(false),
+            Err(refusal) => Err(unexpected(&source, &refusal)),
+        }
+    }
+
+    /// Removes a part of what was not sent again.
+    pub async fn sweep(&self, call: Call, request: SweepRequest) -> Result<SweepAnswer, Error> {
+        const DUE: &str = "no reconcile is under way: begin one, and send the rows of the source";
+        let mut next = SweepPosition::of(&request.cursor)?;
+        let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
+        let swept = |done, cursor| -> Result<SweepAnswer, Error> {
+            let zookie = self.zookie(call.store, state.stored_at)?;
+            Ok(SweepAnswer::Swept(SweepResult { done, cursor, rows: 0, relationships: 0, zookie }))
+        };
+        match state.phase {
+            // The answer to the last part was lost.
+            Phase::Settled => return swept(true, Vec::new()),
+            Phase::Due => return Err(Error::new(ErrorCode::WrongState, DUE)),
+            Phase::Sending => {
+                let mut strays = true;
+                let mut looked = StrayCount::default();
+                if !request.confirmed && !state.confirmed {
+                    if let SweepPosition::Look(before) = next {
+                        looked = before;
+                    }
+                    let (now, is_all) = self.look_at_strays(call, &state, looked).await?;
+                    if !is_all {
+                        return match self.keep_source(call, &request, &state).await? {
+                            Some(session) => Ok(SweepAnswer::Lost(session)),
+                            None => swept(false, SweepPosition::Look(now).cursor()),
+                        };
+                    }
+                    (looked, strays) = (now.clone(), now.strays > 0);
+                }
+                if let Some(answer) = self.start_sweep(call, &request, &state, looked).await? {
+                    return Ok(answer);
+                }
+                next = SweepPosition::Row { after: None, strays };
+            }
+            Phase::Sweeping => {}
+        }
+        self.sweep_on(call, request, &state, next).await
+    }
+
+    /// Renews the connector's hold while nothing is removed yet. Returns the session of another holder, if any.
+    async fn keep_source(
+        &self,
+        call: Call,
+        request: &SweepRequest,
+        state: &SourceState,
+    ) -> Result<Option<SourceLeaseToken>, Error> {
+        let alive = Ingest {
+            store: call.store,
+            source: request.source.clone(),
+            session: request.session.clone(),
+            schema_revision: None,
+            from: state.position.clone(),
+            to: state.position.clone(),
+            changes: Vec::new(),
+            progress: None,
+            complete_to: 0,
+            settled_below: 0,
+        };
+        Ok(match self.take_rows(call, alive).await? {
+            IngestResult::Lost(session) => Some(session),
+            // If the position is another one, the holder was heard just now.
+            IngestResult::Stored { .. }
+            | IngestResult::Elsewhere(_)
+            | IngestResult::Full { .. }
+            | IngestResult::ReconcileDue(_) => None,
+        })
+    }
+
+    /// Removes the next part, wherever the sweep is.
+    async fn sweep_on(
+        &self,
+        call: Call,
+        SweepRequest { source, session, version, .. }: SweepRequest,
+        state: &SourceState,
+        next: SweepPosition,
+    ) -> Result<SweepAnswer, Error> {
+        let (rows, strays, next) = self.find_unsent(call, state, next).await?;
+        let step = SweepStep { session, version, rows, strays, last: next.is_none() };
+        let (outcome, done) = self.change_source(call, &source, SourceChange::Sweep(step)).await?;
+        let report = match outcome {
+            Ok(report) => report,
+            Err(SourceRefusal::Lost(session)) => return Ok(SweepAnswer::Lost(session)),
+            Err(SourceRefusal::Full { limit, .. }) => {
+                let message = format!("nothing was removed: the source would have more than {limit} deleted rows");
+                return Err(Error::new(ErrorCode::ResourceExhausted, message));
+            }
+            Err(refusal) => return Err(unexpected(&source, &refusal)),
+        };
+        // Rows that are left at the end came while the sweep was elsewhere.
+        let next = next.unwrap_or(SweepPosition::Row { after: None, strays: false });
+        Ok(SweepAnswer::Swept(SweepResult {
+            done: report.finished,
+            cursor: if report.finished { Vec::new() } else { next.cursor() },
+            rows: report.rows,
+            relationships: report.strays,
+            zookie: self.changed(call.store, &done)?,
+        }))
+    }
+
+    /// Begins to remove, and returns `None`. If that is too much, or the source is lost, returns the answer.
+    async fn start_sweep(
+        &self,
+        call: Call,
+        request: &SweepRequest,
+        state: &SourceState,
+        StrayCount { strays, all, mut examples, .. }: StrayCount,
+    ) -> Result<Option<SweepAnswer>, Error> {
+        let (rows, of_rows) = (state.counts.unsent, state.counts.rows());
+        let share = if request.share == 0 { SHARE } else { request.share.min(WHOLE) };
+        let share = if request.confirmed || state.confirmed { WHOLE } else { share };
+        if u128::from(strays) * u128::from(WHOLE) > u128::from(all) * u128::from(share) {
+            let asks = SweepConfirmation { rows, of_rows, relationships: strays, of_relationships: all, examples };
+            return Ok(Some(SweepAnswer::Asks(asks)));
+        }
+        let share = if request.share == 0 { share.max(share_of_few(rows, of_rows)) } else { share };
+        let start = SourceChange::StartSweep { session: request.session.clone(), share };
+        match self.change_source(call, &request.source, start).await?.0 {
+            Ok(_) => Ok(None),
+            Err(SourceRefusal::Lost(session)) => Ok(Some(SweepAnswer::Lost(session))),
+            Err(SourceRefusal::WouldSweep { rows, of_rows }) => {
+                let (unsent, _, _) =
+                    self.find_unsent(call, state, SweepPosition::Row { after: None, strays: false }).await?;
+                examples.extend(unsent.iter().take(EXAMPLES).map(ToString::to_string));
+                let asks = SweepConfirmation { rows, of_rows, relationships: strays, of_relationships: all, examples };
+                Ok(Some(SweepAnswer::Asks(asks)))
+            }
+            Err(refusal) => Err(unexpected(&request.source, &refusal)),
+        }
+    }
+
+    /// Continues to count the relationships that were written before the source owned their relation. Returns whether
+    /// all were counted.
+    async fn look_at_strays(
+        &self,
+        call: Call,
+        state: &SourceState,
+        mut looked: StrayCount,
+    ) -> Result<(StrayCount, bool), Error> {
+        if unsettled(state).next().is_none() {
+            return Ok((looked, true));
+        }
+        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let state = state.clone();
+        let look = move || {
+            let from = (looked.relation, looked.after.take());
+            let next = visit_relations(&*view, &state, from, &mut |row, is_stray| {
+                looked.all += 1;
+                looked.strays += u64::from(is_stray);
+                if is_stray && looked.examples.len() < EXAMPLES {
+                    looked.examples.push(row.to_string().chars().take(EXAMPLE_CHARS).collect());
+                }
+                false
+            })?;
+            let is_all = next.is_none();
+            if let Some((relation, after)) = next {
+                (looked.relation, looked.after) = (relation, Some(after));
+            }
+            Ok((looked, is_all))
+        };
+        self.pool.run(call.deadline, look).await
+    }
+
+    async fn find_unsent(&self, call: Call, state: &SourceState, next: SweepPosition) -> Result<SweepBatch, Error> {
+        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let (views, state) = (Arc::clone(self.views()?), state.clone());
+        let find = move || {
+            let from = match next {
+                SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
+                    let place = (views.ledger(), call.store, state.number);
+                    let after = after.as_ref().map(RowName::as_str);
+                    let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
+                    return Ok((
+                        rows,
+                        Vec::new(),
+                        last.map(|last| SweepPosition::Row { after: Some(last), strays }).or(then),
+                    ));
+                }
+                SweepPosition::Row { strays: false, .. } => return Ok((Vec::new(), Vec::new(), None)),
+                SweepPosition::Row { strays: true, .. } | SweepPosition::Look(_) => (0, None),
+                SweepPosition::Stray(relation, after) => (relation, after),
+            };
+            let mut strays = Vec::new();
+            let next = visit_relations(&*view, &state, from, &mut |row, is_stray| {
+                strays.extend(is_stray.then(|| row.clone()));
+                strays.len() >= ROWS
+            })?;
+            Ok((Vec::new(), strays, next.map(|(relation, after)| SweepPosition::Stray(relation, Some(after)))))
+        };
+        self.pool.run(call.deadline, find).await
+    }
+}
+
+/// The share that `gone` of `all` rows are, if so few may be removed; 0 otherwise.
+fn share_of_few(gone: u64, all: u64) -> u32 {
+    let share = u128::from(gone) * u128::from(WHOLE);
+    let share = if may_remove_rows(gone, all) { share.div_ceil(u128::from(all.max(1))) } else { 0 };
+    u32::try_from(share).unwrap_or(WHOLE)
+}
+
+/// The relations that may have relationships written by others, with their positions.
+fn unsettled(state: &SourceState) -> impl Iterator<Item = (usize, &quorate_raft::OwnedRelation)> {
+    state.relations.iter().enumerate().filter(|(_, owned)| !owned.settled && !owned.leaving)
+}
+
+fn filter(TypeRelation { object_type, relation }: &TypeRelation) -> TupleFilter {
+    TupleFilter { resource_type: Some(object_type.clone()), relation: Some(relation.clone()), ..TupleFilter::default() }
+}
+
+/// Visits relationships in relations that the source has owned only lately, from a position on, and says whether others
+/// wrote them. Ends when `visit` has enough, and returns the position to continue at.
+fn visit_relations(
+    view: &dyn ReadView,
+    state: &SourceState,
+    (from, after): (usize, Option<TupleKey>),
+    visit: &mut dyn FnMut(&TupleKey, bool) -> bool,
+) -> Result<Option<(usize, TupleKey)>, Error> {
+    let mut left = MAX_ROWS_READ;
+    for (place, owned) in unsettled(state).filter(|(place, _)| *place >= from) {
+        let after = after.as_ref().filter(|_| place == from);
+        let mut last = None;
+        let more = view.tuples().scan_some(&filter(&owned.relation), after, left.max(1), &mut |row| {
+            left = left.saturating_sub(1);
+            if visit(&row.tuple.key, row.written_at < owned.since) {
+                last = Some(row.tuple.key);
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        if let Some(after) = last.or(more) {
+            return Ok(Some((place, after)));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,77 @@
+//! Removing a source, with all that is stored about it.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, Revision, RowName, SourceName, limits};
+use quorate_raft::{SourceChange};
+use quorate_runtime::clock::monotonic;
+
+use super::{SourceState, unexpected};
+use crate::{Call, Services};
+
+/// Rows that one entry removes.
+const ROWS: usize = 2_000;
+/// How long one call removes.
+const TURN: Duration = Duration::from_secs(1);
+
+/// The progress of a removal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RemovalProgress {
+    /// Whether nothing is left.
+    pub done: bool,
+    /// Rows that were removed.
+    pub rows: u64,
+    /// The first state without them.
+    pub zookie: Zookie,
+}
+
+impl Services {
+    /// Removes a part of a source, with its relationships unless `keep` is set.
+    pub async fn remove_source(&self, call: Call, source: SourceName, keep: bool) -> Result<RemovalProgress, Error> {
+        let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+        let (outcome, done) = self.change_source(call, &source, SourceChange::Remove { keep }).await?;
+        outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+        let (mut rows, mut newest) = (0, done.revision);
+        let end = call.deadline.min(monotonic() + TURN);
+        loop {
+            let step = self.next_removal(call, newest, &state).await?;
+            let (outcome, done) = self.change_source(call, &source, step).await?;
+            let report = outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+            newest = done.revision;
+            rows += report.rows;
+            if report.finished || monotonic() >= end {
+                let zookie = self.changed(call.store, &done)?;
+                return Ok(RemovalProgress { done: report.finished, rows, zookie });
+            }
+        }
+    }
+
+    /// The next part to remove, found in a state that includes all earlier removals.
+    async fn next_removal(
+        &self,
+        call: Call,
+        newest: Revision,
+        SourceState { number, .. }: &SourceState,
+    ) -> Result<SourceChange, Error> {
+        self.views()?.view(call.store, Requirement::AtLeastAsFresh(newest), call.deadline).await?;
+        let (views, number) = (Arc::clone(self.views()?), *number);
+        let find = move || {
+            let place = (views.ledger(), call.store, number);
+            let mut rows: Vec<RowName> = Vec::new();
+            let mut relationships: usize = 0;
+            quorate_raft::rows(place, None, &mut |name, row| {
+                relationships += row.state.given().len();
+                rows.push(name);
+                let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;
+                if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+            let others = if rows.is_empty() { quorate_raft::leftovers(place, ROWS)? } else { Vec::new() };
+            let last = rows.is_empty() && others.is_empty();
+            Ok(SourceChange::RemoveStep { rows, others, last })
+        };
+        self.pool.run(call.deadline, find).await
+    }
+}

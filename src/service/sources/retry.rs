@@ -1,0 +1,161 @@
+//! Rows that wait for a schema, or that failed, and rows that were deleted long ago.
+
+use std::sync::Arc;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
+use quorate_raft::{FeatureLevel, SourceChange};
+
+use super::ingest::ActiveSchemas;
+use super::{Row, RowState, SourceCounts, SourceState, unexpected};
+use crate::{Call, Services};
+
+/// Relationships of waiting rows that one entry applies.
+const AT_ONCE: usize = limits::IMPORT_ENTRY_TUPLES;
+/// Deleted rows that one entry forgets.
+const FORGOTTEN: usize = 2_000;
+
+/// The result of trying rows again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RetryResult {
+    /// Rows that the schema accepts by now.
+    pub applied: u64,
+    /// Failed rows, which the connector must send again.
+    pub handed_back: u64,
+}
+
+/// The unapplied rows that are tried again.
+#[derive(Debug, Default)]
+struct RetryBatch {
+    accepted: Vec<RowName>,
+    failed: Vec<RowName>,
+    /// The schema that judged them.
+    revision: Option<Revision>,
+    /// Whether all rows that wait for a schema were checked.
+    all: bool,
+}
+
+impl Services {
+    /// Tries rows again: only those with this table and this key, if given.
+    pub async fn retry_rows(
+        &self,
+        call: Call,
+        source: SourceName,
+        table: Option<String>,
+        key: Option<String>,
+    ) -> Result<RetryResult, Error> {
+        let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+        let within = move |row: &RowName| {
+            table.as_ref().is_none_or(|table| row.table() == table) && key.as_ref().is_none_or(|key| row.key() == key)
+        };
+        let tried = self.look_at_unapplied(call, &state, within).await?;
+        let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
+        let (applied, handed_back) = (tried.accepted.len() as u64, tried.failed.len() as u64);
+        if applied + handed_back == 0 {
+            return Ok(RetryResult::default());
+        }
+        let retry =
+            SourceChange::Retry { schema_revision: revision, accepted: tried.accepted, all, handed_back: tried.failed };
+        let (outcome, done) = self.change_source(call, &source, retry).await?;
+        outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+        let _: Zookie = self.changed(call.store, &done)?;
+        Ok(RetryResult { applied, handed_back })
+    }
+
+    /// Applies rows that waited for a schema, if the schema is another one than `judged_by`, which judged them last.
+    pub(super) async fn accept_rows(
+        &self,
+        call: Call,
+        source: &SourceName,
+        judged_by: Option<Revision>,
+    ) -> Result<Option<SourceCounts>, Error> {
+        let basis = self.basis(call, Requirement::MinimizeLatency).await?;
+        let current = self.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&basis)?.revision)).await?;
+        if current == judged_by {
+            return Ok(None);
+        }
+        let state = self.find_source(call, Requirement::FullyConsistent, source).await?;
+        let tried = self.look_at_unapplied(call, &state, |_| true).await?;
+        let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.judged_by) else {
+            return Ok(None);
+        };
+        let retry = SourceChange::Retry {
+            schema_revision: revision,
+            accepted: tried.accepted,
+            all: tried.all,
+            handed_back: Vec::new(),
+        };
+        let (outcome, _) = self.change_source(call, source, retry).await?;
+        Ok(outcome.ok().map(|report| report.counts))
+    }
+
+    async fn look_at_unapplied(
+        &self,
+        call: Call,
+        state: &SourceState,
+        within: impl Fn(&RowName) -> bool + Send + 'static,
+    ) -> Result<RetryBatch, Error> {
+        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let (views, number) = (Arc::clone(self.views()?), state.number);
+        let look = move || {
+            let judges = ActiveSchemas::of(&basis)?;
+            let mut tried = RetryBatch { revision: judges.revision, all: true, ..RetryBatch::default() };
+            let ledger = views.ledger();
+            let most = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
+            let mut relationships = 0;
+            for name in quorate_raft::unapplied_rows((ledger, call.store, number), None, most)? {
+                if !within(&name) {
+                    tried.all = false;
+                    continue;
+                }
+                let row = quorate_raft::find_row(ledger, call.store, number, &name)?;
+                match row.map(|Row { state, .. }| state) {
+                    Some(RowState::Unaccepted { tuples, .. }) if relationships + tuples.len() > AT_ONCE => {
+                        tried.all = false;
+                    }
+                    Some(RowState::Unaccepted { tuples, .. }) if judges.refuse(&tuples).is_none() => {
+                        relationships += tuples.len();
+                        tried.accepted.push(name);
+                    }
+                    Some(RowState::Failed { .. }) => tried.failed.push(name),
+                    Some(
+                        RowState::Unaccepted { .. }
+                        | RowState::Applied(_)
+                        | RowState::Waits { .. }
+                        | RowState::Retried { .. }
+                        | RowState::Gone { .. },
+                    )
+                    | None => {}
+                }
+            }
+            Ok(tried)
+        };
+        self.pool.run(call.deadline, look).await
+    }
+
+    /// Forgets the versions of deleted rows, if the source repeats nothing older.
+    pub(super) async fn forget_deleted(&self, call: Call, source: &SourceName) -> Result<(), Error> {
+        let (views, name) = (Arc::clone(self.views()?), source.clone());
+        // Below this level, they must also have been deleted long ago.
+        let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
+        let until = if by_age { views.log_time().0.saturating_sub(limits::DELETED_ROW_MS) } else { u64::MAX };
+        let find = move || {
+            let Some(state) = quorate_raft::find_source(views.ledger(), call.store, &name)? else { return Ok(Vec::new()) };
+            let place = (views.ledger(), call.store, state.number);
+            // The oldest deletions come first: if one may be repeated, later ones may be, too.
+            for name in quorate_raft::tombstones(place, TimestampMs(until), 1)? {
+                let row = quorate_raft::find_row(views.ledger(), call.store, state.number, &name)?;
+                if !by_age && row.is_some_and(|row| !state.is_settled(&row)) {
+                    return Ok(Vec::new());
+                }
+            }
+            Ok(quorate_raft::tombstones(place, TimestampMs(until), FORGOTTEN)?)
+        };
+        let rows = self.pool.run(call.deadline, find).await?;
+        if !rows.is_empty() {
+            let (outcome, _) = self.change_source(call, source, SourceChange::Forget { rows }).await?;
+            outcome.map_err(|refusal| unexpected(source, &refusal))?;
+        }
+        Ok(())
+    }
+}

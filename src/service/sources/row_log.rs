@@ -1,0 +1,168 @@
+//! Notes for the audit log which rows of a source changed which relationships.
+//!
+//! What an entry changed is in the changelog. Which row did it follows from what the rows give now, and from what they
+//! gave before, which is read before the entry is proposed. Nothing here fails a call.
+
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use quorate_audit::{LIST_BYTES, LIST_ITEMS, NameSet, relationship_text};
+use quorate_consistency::Requirement;
+use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleUpdate, UpdateKind};
+use quorate_raft::{SourceChange};
+use quorate_runtime::request_attributes::{note_parts, recording_policy};
+use serde_json::{Value, json};
+
+use super::{Ingest, RowState, RowUpdate};
+use crate::{Call, Services};
+
+/// The rows of an entry, and the relationships that each may change.
+#[derive(Debug, Default)]
+pub(super) struct EntryRows {
+    names: Vec<RowName>,
+    /// The place of a row that gives a relationship after the entry.
+    gives: HashMap<TupleKey, usize>,
+    /// The place of a row that gave it, or waited to give it, before.
+    gave: HashMap<TupleKey, usize>,
+}
+
+impl EntryRows {
+    /// The rows of an ingest; `None` if the call is not recorded, or has no rows.
+    pub(super) fn of_ingest(ingest: &Ingest) -> Option<Self> {
+        recording_policy().filter(|_| !ingest.changes.is_empty())?;
+        let mut rows = Self::default();
+        for (place, change) in ingest.changes.iter().enumerate() {
+            rows.names.push(change.row.clone());
+            if let RowUpdate::Gives(tuples) | RowUpdate::Unaccepted { tuples, .. } = &change.state {
+                rows.gives.extend(tuples.iter().map(|tuple| (tuple.key.clone(), place)));
+            }
+        }
+        Some(rows)
+    }
+
+    /// The rows of another change; `None` if the call is not recorded, or the change leaves relationships alone.
+    pub(super) fn of_change(change: &SourceChange) -> Option<Self> {
+        recording_policy()?;
+        let names = match change {
+            SourceChange::Sweep(step) => &step.rows,
+            SourceChange::Retry { accepted: rows, .. } | SourceChange::RemoveStep { rows, .. } => rows,
+            SourceChange::Register { .. }
+            | SourceChange::Open(_)
+            | SourceChange::Release(_)
+            | SourceChange::BeginReconcile { .. }
+            | SourceChange::StartSweep { .. }
+            | SourceChange::ConfirmSweep
+            | SourceChange::Forget { .. }
+            | SourceChange::Remove { .. } => return None,
+        };
+        Some(Self { names: names.clone(), ..Self::default() })
+    }
+
+    /// The row that caused an update; `None` for a relationship that no row gave.
+    fn cause(&self, update: &TupleUpdate) -> Option<usize> {
+        let (gives, gave) = (self.gives.get(&update.tuple.key), self.gave.get(&update.tuple.key));
+        let row = if update.kind == UpdateKind::Delete { gave.or(gives) } else { gives.or(gave) };
+        row.copied()
+    }
+
+    /// The updates by row, in parts that each fit into a line.
+    fn parts(&self, updates: &[TupleUpdate], values: &NameSet) -> Vec<Vec<Value>> {
+        let mut caused: Vec<_> = updates.iter().map(|update| (self.cause(update), update)).collect();
+        caused.sort_by_key(|(row, _)| *row);
+        let mut parts: Vec<Vec<Value>> = Vec::new();
+        let (mut items, mut bytes, mut last) = (0, 0, None);
+        for (row, update) in caused {
+            let kind = if update.kind == UpdateKind::Delete { "delete" } else { "touch" };
+            let text = format!("{kind} {}", relationship_text(&update.tuple, values));
+            let name = row.map(|row| &self.names[row]);
+            let size = text.len() + name.map_or(0, |name| name.as_str().len());
+            if parts.is_empty() || items >= LIST_ITEMS || bytes + size > LIST_BYTES {
+                parts.push(Vec::new());
+                (items, bytes, last) = (0, 0, None);
+            }
+            (items, bytes) = (items + 1, bytes + size);
+            let part = parts.last_mut().expect("there is one by now");
+            let same_row = part.last_mut().filter(|_| last == Some(row));
+            match same_row.and_then(|row| row["relationships"].as_array_mut()) {
+                Some(relationships) => relationships.push(text.into()),
+                None => {
+                    let (table, key) = (name.map(RowName::table), name.map(RowName::key));
+                    part.push(json!({ "table": table, "key": key, "relationships": [text] }));
+                }
+            }
+            last = Some(row);
+        }
+        parts
+    }
+}
+
+impl Services {
+    /// Adds what the rows give before their entry. If that cannot be read, the lines lack rows, but no relationships.
+    pub(super) async fn read_rows_before(&self, call: Call, source: &SourceName, rows: Option<&mut EntryRows>) {
+        let Some(rows) = rows else { return };
+        let names = rows.names.clone();
+        let gave = async {
+            let number = self.find_source(call, Requirement::FullyConsistent, source).await?.number;
+            let views = Arc::clone(self.views()?);
+            let read = move || {
+                let mut gave = HashMap::default();
+                for (place, name) in names.iter().enumerate() {
+                    let state = quorate_raft::find_row(views.ledger(), call.store, number, name)?.map(|row| row.state);
+                    if let Some(RowState::Applied(tuples) | RowState::Unaccepted { tuples, .. }) = state {
+                        gave.extend(tuples.into_iter().map(|tuple| (tuple.key, place)));
+                    }
+                }
+                Ok(gave)
+            };
+            self.pool.run(call.deadline, read).await
+        };
+        rows.gave = gave.await.unwrap_or_default();
+    }
+
+    /// Notes what the entry at `revision` has changed for these rows.
+    pub(super) async fn note_rows(&self, call: Call, source: &SourceName, rows: Option<EntryRows>, revision: Revision) {
+        let (Some(rows), Some(policy)) = (rows, recording_policy()) else { return };
+        let parts = async {
+            // The answer of the leader may come before this node has applied the entry.
+            self.views()?.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline).await?;
+            let changes = self.changes()?;
+            let read = move || {
+                let found = changes.changes(call.store, Revision::new(revision.index().saturating_sub(1)), 1)?;
+                let record = found.records.iter().find(|(at, _)| *at == revision);
+                Ok(record.map(|(_, record)| rows.parts(&record.updates, &policy.caveat_values)).unwrap_or_default())
+            };
+            self.pool.run(call.deadline, read).await
+        };
+        let parts: Result<Vec<Vec<Value>>, Error> = parts.await;
+        let source = source.as_str();
+        let parts = match parts {
+            Ok(parts) => parts.into_iter().map(|part| json!({ "source": source, "changed": part })).collect(),
+            Err(error) => vec![json!({ "source": source, "left_out": error.message })],
+        };
+        note_parts(revision.index(), parts);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::update;
+
+    #[test]
+    fn each_update_is_in_one_part_with_its_row() {
+        let mut updates: Vec<_> =
+            (0..150).map(|id| update(UpdateKind::Touch, &format!("document:{id}#viewer@user:tom"))).collect();
+        updates.push(update(UpdateKind::Delete, "document:old#viewer@user:tom"));
+        updates.push(update(UpdateKind::Delete, "document:stray#viewer@user:tom"));
+        let rows = EntryRows {
+            names: ["1", "2"].map(|key| RowName::new("shares", key).expect("valid")).to_vec(),
+            gives: updates[..150].iter().map(|update| (update.tuple.key.clone(), 1)).collect(),
+            gave: [(updates[150].tuple.key.clone(), 0)].into_iter().collect(),
+        };
+        let parts = rows.parts(&updates, &NameSet::default());
+        let shape = |row: &Value| json!([row["key"], row["relationships"].as_array().map(Vec::len)]);
+        let shapes: Vec<Vec<Value>> = parts.iter().map(|part| part.iter().map(shape).collect()).collect();
+        assert_eq!(json!(shapes), json!([[[null, 1], ["1", 1], ["2", 98]], [["2", 52]]]));
+        assert_eq!(parts[0][1]["relationships"][0], "delete document:old#viewer@user:tom");
+    }
+}

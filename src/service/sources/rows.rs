@@ -1,0 +1,112 @@
+//! The stored rows of a source.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_consistency::Requirement;
+use quorate_core::model::{Error, ErrorCode, RowName, SourceName, StoreId, limits};
+use quorate_storage::store::KeyValues;
+
+use super::{Row, SourceState};
+use crate::{Call, Services};
+
+/// A request for rows of a source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadRows {
+    /// The source.
+    pub source: SourceName,
+    /// Only rows that are not applied.
+    pub only_unapplied: bool,
+    /// Only rows of this table.
+    pub table: Option<String>,
+    /// Only these rows, whatever else is set.
+    pub named: Vec<RowName>,
+    /// Only rows after this one.
+    pub after: Option<RowName>,
+    /// The most rows to return.
+    pub limit: usize,
+}
+
+/// Some rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RowPage {
+    /// The rows, in order.
+    pub rows: Vec<(RowName, Row)>,
+    /// Whether there may be more after them.
+    pub more: bool,
+    /// The position of the source at that time.
+    pub position: Vec<u8>,
+}
+
+impl Services {
+    /// Reads rows of a source, except deleted ones.
+    pub async fn read_source_rows(&self, call: Call, request: ReadRows) -> Result<RowPage, Error> {
+        let (count, most) = (request.named.len(), limits::READ_LIMIT);
+        if count > most {
+            let message = format!("the request names {count} rows, but the limit is {most}; split it");
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
+        let views = Arc::clone(self.views()?);
+        let read = move || {
+            let SourceState { number, position, .. } = state;
+            let place = (views.ledger(), call.store, number);
+            let (rows, more) = if !request.named.is_empty() {
+                (named(place, &request.named)?, false)
+            } else if request.only_unapplied {
+                unapplied(place, &request)?
+            } else {
+                all(place, &request)?
+            };
+            Ok(RowPage { rows, more, position })
+        };
+        self.pool.run(call.deadline, read).await
+    }
+}
+
+/// The location of a source's rows: the ledger, the store, and the number of the source.
+type SourceLedger<'a> = (&'a dyn KeyValues, StoreId, u64);
+
+fn named((ledger, store, number): SourceLedger<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
+    let mut found = Vec::new();
+    for name in names {
+        let row = quorate_raft::find_row(ledger, store, number, name)?.filter(|row| row.state.is_there());
+        found.extend(row.map(|row| (name.clone(), row)));
+    }
+    Ok(found)
+}
+
+/// The position before all rows of the table, or after the last row of the previous page.
+fn begin(request: &ReadRows) -> Option<String> {
+    let after = request.after.as_ref().map(|row| row.as_str().to_owned());
+    // All rows of the table come after this, since each has a key after the divider.
+    after.or_else(|| request.table.as_ref().map(|table| format!("{table}\0")).filter(|_| !request.only_unapplied))
+}
+
+fn all(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+    let mut found = Vec::new();
+    let mut more = false;
+    quorate_raft::rows(place, begin(request).as_deref(), &mut |name, row| {
+        if request.table.as_ref().is_some_and(|table| name.table() != table) {
+            return ControlFlow::Break(());
+        }
+        if found.len() >= request.limit {
+            more = true;
+            return ControlFlow::Break(());
+        }
+        if row.state.is_there() {
+            found.push((name, row));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok((found, more))
+}
+
+fn unapplied(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+    let most = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
+    let mut names = quorate_raft::unapplied_rows(place, begin(request).as_deref(), most)?;
+    names.retain(|name| request.table.as_ref().is_none_or(|table| name.table() == table));
+    let more = names.len() > request.limit;
+    names.truncate(request.limit);
+    Ok((named(place, &names)?, more))
+}

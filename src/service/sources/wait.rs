@@ -1,0 +1,95 @@
+//! Waiting until a commit of a source decides checks: with all that it granted, and all that it took away.
+//!
+//! After a source had to be read again, the rows that it does not have any more keep their relationships until they are
+//! removed, and somebody may have to confirm that. So the position alone does not say that a revocation has arrived.
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Error, ErrorCode, SourceName};
+
+use super::{Phase, ReconcileReason, SourceState};
+use crate::{Call, Services};
+
+/// A request to wait for a source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WaitForSource {
+    /// The source.
+    pub source: SourceName,
+    /// All changes up to this version must be stored.
+    pub version: u64,
+    /// Whether rows that are still to be removed do not matter.
+    pub position_only: bool,
+}
+
+impl Services {
+    /// Waits until a source has stored all changes up to a version, and returns a state that includes them.
+    pub async fn wait_for_source(&self, call: Call, wait: WaitForSource) -> Result<Zookie, Error> {
+        let WaitForSource { source, version, position_only } = wait;
+        let changes = self.changes()?;
+        let mut requirement = Requirement::MinimizeLatency;
+        loop {
+            let applied = self.basis(call, requirement).await?.zookie.revision;
+            let lacks = match self.find_source(call, requirement, &source).await {
+                Ok(state) => match lacks(&state, version, position_only) {
+                    None => return self.has_all(call, &state).await,
+                    Some(lacks) => lacks,
+                },
+                // This node may lack the entry that registered it.
+                Err(error) if error.code == ErrorCode::UnknownSource && requirement != Requirement::FullyConsistent => {
+                    requirement = Requirement::FullyConsistent;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            requirement = Requirement::MinimizeLatency;
+            let late = || {
+                let message = format!("the source {source} does not have that commit yet: {lacks}");
+                Error::new(ErrorCode::DeadlineExceeded, message).with("source", &source)
+            };
+            let more = tokio::time::timeout_at(call.deadline.into(), changes.applied_after(applied));
+            more.await.map_err(|_| late())??;
+        }
+    }
+
+    /// A zookie for a source that lacks nothing.
+    async fn has_all(&self, call: Call, state: &SourceState) -> Result<Zookie, Error> {
+        if state.round > 1 {
+            // Rows may have been removed after the position was stored, and no record says when.
+            let newest = self.basis(call, Requirement::FullyConsistent).await?;
+            return Ok(newest.zookie);
+        }
+        self.zookie(call.store, state.complete_to.1)
+    }
+}
+
+/// What has to happen before the source has all changes up to `version`.
+fn lacks(state: &SourceState, version: u64, position_only: bool) -> Option<String> {
+    let is_removing = state.counts.unsent > 0 && !position_only;
+    let unconfirmed = state.findings().unconfirmed;
+    match state.phase {
+        Phase::Sending if is_removing && unconfirmed > 0 => Some(format!(
+            "{unconfirmed} rows that it has no longer keep their relationships until somebody runs `quorate connect sources \
+             confirm`"
+        )),
+        Phase::Sweeping if is_removing => Some("rows that it has no longer are being removed".to_owned()),
+        Phase::Sending if is_removing => Some("all its rows are being read again".to_owned()),
+        Phase::Due if state.complete_to.0 < version => Some(due(state)),
+        Phase::Settled | Phase::Due | Phase::Sending | Phase::Sweeping => {
+            (state.complete_to.0 < version).then(|| behind(state))
+        }
+    }
+}
+
+fn due(state: &SourceState) -> String {
+    let is_new = state.reasons.contains(&ReconcileReason::New);
+    let what = if is_new { "its rows were never read" } else { "all its rows have to be read again" };
+    format!("{what}; see whether its connector runs")
+}
+
+fn behind(state: &SourceState) -> String {
+    let trouble = &state.progress.trouble;
+    match state.progress.position.as_str() {
+        _ if !trouble.is_empty() => format!("its connector is in trouble: {trouble}"),
+        "" => "see whether its connector runs".to_owned(),
+        position => format!("it is read up to {position}; see whether its connector runs"),
+    }
+}

@@ -1,0 +1,219 @@
+//! Suspensions as use cases: suspending subjects, resuming them, and the list. Their effect on a question is determined
+//! with its basis.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{
+    Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, SubjectFilter, SubjectRelationFilter,
+    Suspension, SuspensionScope, SuspensionTerms, TupleFilter, limits,
+};
+use quorate_raft::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
+
+use crate::idempotency::settled;
+use crate::{Call, Services};
+
+/// The result of suspending subjects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SuspendAnswer {
+    /// The first state in which they are suspended on these terms.
+    pub zookie: Zookie,
+    /// Those that no relationship of the store names: they may be misspelled.
+    pub unknown: Vec<ObjectRef>,
+}
+
+/// The result of resuming subjects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResumeAnswer {
+    /// The first state without the suspensions.
+    pub zookie: Zookie,
+    /// The number of suspensions that ended.
+    pub ended: u64,
+    /// The first of their other suspensions.
+    pub remaining: Vec<ListedSuspension>,
+}
+
+/// A suspension in force.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedSuspension {
+    /// The suspension.
+    pub suspension: Arc<Suspension>,
+    /// The name of its store; `None` if it holds in all.
+    pub store: Option<StoreName>,
+}
+
+/// The position of a suspension in the list: its subject, and the entry that set its terms.
+pub type SuspensionPosition = (ObjectRef, Revision);
+
+impl Services {
+    /// Suspends `subjects` in the store of the call, or in all stores.
+    pub async fn suspend(
+        &self,
+        call: Call,
+        all_stores: bool,
+        subjects: BTreeSet<ObjectRef>,
+        terms: SuspensionTerms,
+    ) -> Result<SuspendAnswer, Error> {
+        check_reason(&terms.reason)?;
+        let now = self.views()?.now();
+        if terms.until.is_some_and(|until| until <= now) {
+            const MESSAGE: &str =
+                "nobody was suspended: the end of the suspension is in the past; name a later time, or none";
+            return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
+        }
+        let change = SuspensionChange::Suspend(Arc::new(terms));
+        let (zookie, _) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
+        // They are suspended, whatever becomes of this.
+        let unknown = if all_stores { None } else { self.unknown_subjects(call, zookie.revision, subjects).await.ok() };
+        Ok(SuspendAnswer { zookie, unknown: unknown.unwrap_or_default() })
+    }
+
+    /// Ends the suspensions of `subjects` that `origin` has made for the store of the call, or for all stores.
+    pub async fn resume(
+        &self,
+        call: Call,
+        all_stores: bool,
+        subjects: BTreeSet<ObjectRef>,
+        origin: Option<SourceName>,
+    ) -> Result<ResumeAnswer, Error> {
+        let change = SuspensionChange::Resume { origin };
+        let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
+        let wanted = move |suspension: &Suspension| subjects.contains(&suspension.subject);
+        let remaining = self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), wanted).await;
+        let remaining = remaining.map_err(|error| {
+            let message = format!("the suspensions have ended, but it is unknown whether others remain: {error}");
+            Error::new(ErrorCode::OutcomeUnknown, message)
+        })?;
+        Ok(ResumeAnswer { zookie, ended, remaining })
+    }
+
+    /// A page of the suspensions that hold in the store of the call, or in any. If it is full, more may follow.
+    pub async fn list_suspensions(
+        &self,
+        call: Call,
+        all_stores: bool,
+        after: Option<SuspensionPosition>,
+    ) -> Result<Vec<ListedSuspension>, Error> {
+        let wanted =
+            move |it: &Suspension| after.as_ref().is_none_or(|after| (&it.subject, it.from) > (&after.0, after.1));
+        self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+    }
+
+    async fn change_suspensions(
+        &self,
+        call: Call,
+        all_stores: bool,
+        subjects: BTreeSet<ObjectRef>,
+        change: SuspensionChange,
+    ) -> Result<(Zookie, u64), Error> {
+        check_subjects(&subjects)?;
+        self.require_level(call.deadline, FeatureLevel::SUSPENSIONS, "nothing was changed: suspensions need").await?;
+        let scope = if all_stores { SuspensionScope::AllStores } else { SuspensionScope::Store(call.store) };
+        let applied = self.propose(call, ChangeSuspensions { scope, subjects, change }.into()).await?;
+        let settled = settled::<ChangeSuspensions>(applied)?;
+        let ended = settled.outcome.map_err(|TooManySuspensions { limit }| {
+            let message = format!(
+                "nobody was suspended: the limit of {limit} suspensions in all stores together is reached; delete the \
+                 relationships of subjects that are gone for good, and resume them"
+            );
+            Error::new(ErrorCode::ResourceExhausted, message)
+        })?;
+        Ok((self.written(call.store, settled.revision, settled.repeated)?.zookie, ended))
+    }
+
+    /// The first of the `wanted` suspensions in force.
+    async fn suspensions(
+        &self,
+        call: Call,
+        all_stores: bool,
+        requirement: Requirement,
+        wanted: impl Fn(&Suspension) -> bool + Send + 'static,
+    ) -> Result<Vec<ListedSuspension>, Error> {
+        self.basis(call, requirement).await?;
+        let views = Arc::clone(self.views()?);
+        let list = move || {
+            let history = views.suspensions();
+            let scopes: Vec<SuspensionScope> =
+                if all_stores { history.scopes().collect() } else { SuspensionScope::covering(call.store).into() };
+            let all = scopes.into_iter().flat_map(|scope| history.of_scope(scope));
+            let mut found: Vec<&Arc<Suspension>> = all.filter(|it| it.to.is_none() && wanted(it)).collect();
+            found.sort_unstable_by(|a, b| (&a.subject, a.from).cmp(&(&b.subject, b.from)));
+            let mut listed = Vec::new();
+            for suspension in found {
+                let store = match suspension.scope {
+                    SuspensionScope::AllStores => None,
+                    SuspensionScope::Store(StoreId::DEFAULT) => Some(StoreName::of_default()),
+                    SuspensionScope::Store(store) => match views.directory().store(store)? {
+                        Some(record) => Some(record.name),
+                        // It was deleted just now.
+                        None => continue,
+                    },
+                };
+                listed.push(ListedSuspension { suspension: Arc::clone(suspension), store });
+                if listed.len() == limits::SUSPENDED_PER_CALL {
+                    break;
+                }
+            }
+            Ok(listed)
+        };
+        self.pool.run(call.deadline, list).await
+    }
+
+    /// The `subjects` that no relationship has as its subject.
+    async fn unknown_subjects(
+        &self,
+        call: Call,
+        at: Revision,
+        subjects: BTreeSet<ObjectRef>,
+    ) -> Result<Vec<ObjectRef>, Error> {
+        let view = self.views()?.view(call.store, Requirement::AtLeastAsFresh(at), call.deadline).await?;
+        let search = move || {
+            let (tuples, mut unknown) = (view.tuples(), Vec::new());
+            for subject in subjects {
+                let (subject_type, subject_id) = (subject.object_type.clone(), Some(subject.object_id.clone()));
+                let named = SubjectFilter { subject_type, subject_id, relation: SubjectRelationFilter::Direct };
+                let filter = TupleFilter { subject: Some(named), ..TupleFilter::default() };
+                // It has visited all only if there is none.
+                if tuples.scan_if_few(&filter, SEARCHED_ROWS, &mut |_| ControlFlow::Break(()))? {
+                    unknown.push(subject);
+                }
+            }
+            Ok(unknown)
+        };
+        self.pool.run(call.deadline, search).await
+    }
+}
+
+/// Stored rows that are read to find a relationship of a subject.
+const SEARCHED_ROWS: usize = 100;
+
+fn check_subjects(subjects: &BTreeSet<ObjectRef>) -> Result<(), Error> {
+    let (count, most) = (subjects.len(), limits::SUSPENDED_PER_CALL);
+    if !(1..=most).contains(&count) {
+        return Err(Error::new(
+            ErrorCode::InvalidArgument,
+            format!("the request has {count} subjects; name 1 to {most}"),
+        ));
+    }
+    match subjects.iter().find(|subject| subject.object_id.is_wildcard()) {
+        Some(subject) => {
+            let message = format!("`{subject}` is a wildcard; only single objects can be suspended");
+            Err(Error::new(ErrorCode::WildcardNotAllowed, message))
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_reason(reason: &str) -> Result<(), Error> {
+    let most = limits::SUSPENSION_REASON_BYTES;
+    if reason.trim().is_empty() || reason.len() > most || reason.contains(char::is_control) {
+        let message = format!("nobody was suspended: give a reason of 1 to {most} bytes, on one line");
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

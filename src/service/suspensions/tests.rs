@@ -1,0 +1,199 @@
+//! Suspensions through the use cases of a node in memory: questions, earlier states, and the messages to points.
+
+use futures::{StreamExt as _, stream};
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{Decision, Floor, SuspensionUpdateKind, TimestampMs, UpdateKind};
+
+use super::*;
+use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
+use crate::{
+    CheckItem, Consistency, Explain, Follow, LookupResources, PointEvent, PointLimits, PointPosition, PointStream,
+    ResourceQuestion, WriteTuples,
+};
+
+async fn start() -> (Arc<TestNode>, Arc<Services>) {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::SUSPENSIONS);
+    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    write(&services, "document:a#viewer@user:tom").await;
+    write(&services, "document:b#viewer@user:*").await;
+    (node, services)
+}
+
+async fn write(services: &Services, text: &str) -> Zookie {
+    let write = WriteTuples { updates: vec![update(UpdateKind::Touch, text)], ..WriteTuples::default() };
+    services.write_tuples(call(), write).await.expect("valid").zookie
+}
+
+fn users(ids: &[&str]) -> BTreeSet<ObjectRef> {
+    ids.iter().map(|id| ObjectRef::new("user", id).expect("valid")).collect()
+}
+
+fn terms() -> SuspensionTerms {
+    SuspensionTerms { origin: None, key: "responder".to_owned(), reason: "token stolen".to_owned(), until: None }
+}
+
+async fn suspend(services: &Services, id: &str) -> Zookie {
+    services.suspend(call(), false, users(&[id]), terms()).await.expect("valid").zookie
+}
+
+async fn resume(services: &Services, id: &str) -> Zookie {
+    services.resume(call(), false, users(&[id]), None).await.expect("valid").zookie
+}
+
+async fn check(services: &Services, at: Option<Zookie>, text: &str) -> Result<Decision, ErrorCode> {
+    let asked = key(text);
+    let item = CheckItem {
+        resource: asked.resource,
+        permission: asked.relation,
+        subject: asked.subject,
+        context: CaveatContext::new(),
+    };
+    let consistency = at.map_or(Consistency::FullyConsistent, |at| Consistency::AtExactSnapshot(at.encode()));
+    let answer = services.check(call(), &consistency, item, Explain::No).await;
+    answer.map(|answer| answer.answer.decision).map_err(|error| error.code)
+}
+
+#[tokio::test]
+async fn an_exact_state_has_its_own_answer_or_none() {
+    const TOM: &str = "document:a#view@user:tom";
+    let (node, services) = start().await;
+    let before = write(&services, "document:c#viewer@user:ada").await;
+    let during = suspend(&services, "tom").await;
+    assert_eq!(check(&services, None, TOM).await, Ok(Decision::Denied));
+    node.asked.lock().clear();
+    assert_eq!(check(&services, Some(before), TOM).await, Err(ErrorCode::SubjectSuspended));
+    assert!(node.asked.lock().contains(&Requirement::MinimizeLatency), "a node that is cut off has no answer");
+    assert_eq!(check(&services, Some(before), "document:b#view@user:ada").await, Ok(Decision::Allowed));
+    let after = resume(&services, "tom").await;
+    for (at, expected) in [(before, Decision::Allowed), (during, Decision::Denied), (after, Decision::Allowed)] {
+        assert_eq!(check(&services, Some(at), TOM).await, Ok(expected));
+    }
+}
+
+#[tokio::test]
+async fn a_later_page_is_refused() {
+    let (_, services) = start().await;
+    let asked = key("document:a#view@user:tom");
+    let page = |cursor| LookupResources {
+        consistency: Consistency::FullyConsistent,
+        question: ResourceQuestion {
+            resource_type: asked.resource.object_type.clone(),
+            permission: asked.relation.clone(),
+            subject: asked.subject.clone(),
+        },
+        context: CaveatContext::new(),
+        limit: 1,
+        cursor,
+        contextual: Vec::new(),
+    };
+    let mut first = services.lookup_resources(call(), page(None)).await.expect("valid").batches;
+    let cursor = first.recv().await.expect("a batch").expect("no error").remove(0).cursor;
+    suspend(&services, "tom").await;
+    let refused = services.lookup_resources(call(), page(Some(cursor))).await.expect_err("he is suspended");
+    assert_eq!(refused.code, ErrorCode::SubjectSuspended);
+    assert_eq!(services.lookup_resources(call(), page(None)).await.expect("valid").batches.recv().await, None);
+}
+
+#[tokio::test]
+async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named() {
+    let (node, old) = TestNode::start();
+    node.raise(FeatureLevel::WRITE_TIMES);
+    let refused = old.suspend(call(), false, users(&["tom"]), terms()).await.expect_err("the level is too low");
+    assert!(refused.message.contains("suspensions need feature level 9, but the cluster is at 8"), "{refused}");
+
+    let (_, services) = start().await;
+    let because = |reason: &str| SuspensionTerms { reason: reason.to_owned(), ..terms() };
+    for (ids, terms, expected) in [
+        (&[][..], terms(), ErrorCode::InvalidArgument),
+        (&["*"], terms(), ErrorCode::WildcardNotAllowed),
+        (&["tom"], because(" "), ErrorCode::InvalidArgument),
+        (&["tom"], because("two\nlines"), ErrorCode::InvalidArgument),
+        (&["tom"], because(&"x".repeat(limits::SUSPENSION_REASON_BYTES + 1)), ErrorCode::InvalidArgument),
+        (&["tom"], SuspensionTerms { until: Some(TimestampMs(1)), ..terms() }, ErrorCode::InvalidArgument),
+    ] {
+        assert_eq!(services.suspend(call(), false, users(ids), terms).await.expect_err("invalid").code, expected);
+    }
+    let answer = services.suspend(call(), false, users(&["tom", "tmo"]), terms()).await.expect("valid");
+    assert_eq!(answer.unknown, Vec::from_iter(users(&["tmo"])));
+}
+
+#[tokio::test]
+async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
+    let (_, services) = start().await;
+    let many = (0..limits::SUSPENDED_PER_CALL).map(|n| ObjectRef::new("user", &format!("a{n}")).expect("valid"));
+    services.suspend(call(), false, many.collect(), terms()).await.expect("valid");
+    services.suspend(call(), true, users(&["tom"]), terms()).await.expect("valid");
+    suspend(&services, "tom").await;
+    let first = services.list_suspensions(call(), false, None).await.expect("a page");
+    let last = &first[limits::SUSPENDED_PER_CALL - 1].suspension;
+    let second =
+        services.list_suspensions(call(), false, Some((last.subject.clone(), last.from))).await.expect("a page");
+    assert_eq!(second.iter().map(|it| it.store.clone()).collect::<Vec<_>>(), [None, Some(StoreName::of_default())]);
+    let answer = services.resume(call(), false, users(&["tom"]), None).await.expect("valid");
+    assert_eq!((answer.ended, &answer.remaining[..]), (1, &second[..1]));
+}
+
+async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<Zookie>) -> PointStream {
+    let follow = Follow {
+        questions: vec!["document#view".parse().expect("valid")],
+        held: held.map(|held| PointPosition { lineage: LINEAGE, index: held.revision }),
+        bounds: PointLimits::default(),
+        keeps_to_scope: true,
+        knows_suspensions,
+    };
+    services.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
+}
+
+/// The next `count` messages that matter here, as text.
+async fn told(events: &mut PointStream, count: usize) -> Vec<String> {
+    let mut told = Vec::new();
+    while told.len() < count {
+        told.push(match events.recv().await.expect("goes on").expect("no error") {
+            PointEvent::Suspensions(update) => {
+                let kind = if update.kind == SuspensionUpdateKind::Change { "change" } else { "all" };
+                let subjects = update.subjects.iter().map(|(subject, start)| format!(" {subject}={}", start.is_some()));
+                format!("{kind}{}", subjects.collect::<String>())
+            }
+            PointEvent::Floors(floors) => {
+                assert!(floors.by_type.values().all(|floor| *floor == Floor::FullyConsistent));
+                format!("floors{}", floors.by_type.keys().map(|name| format!(" {name}")).collect::<String>())
+            }
+            PointEvent::Changes { .. } => "changes".to_owned(),
+            PointEvent::Loaded { .. } => "loaded".to_owned(),
+            _ => continue,
+        });
+    }
+    told
+}
+
+#[tokio::test]
+async fn a_point_is_told_who_is_suspended_in_the_order_of_the_log() {
+    let (_, services) = start().await;
+    let held = suspend(&services, "tom").await;
+    suspend(&services, "eve").await;
+    write(&services, "document:c#viewer@user:ada").await;
+    resume(&services, "tom").await;
+    let expected =
+        ["all user:tom=true", "floors", "loaded", "change user:eve=true", "changes", "change user:tom=false"];
+    assert_eq!(told(&mut follow(&services, true, Some(held)).await, 6).await, expected);
+    let mut fresh = follow(&services, true, None).await;
+    assert_eq!(told(&mut fresh, 3).await, ["all user:eve=true", "floors", "loaded"]);
+}
+
+#[tokio::test]
+async fn a_point_that_knows_no_suspensions_gets_the_strictest_floor_while_there_are_any() {
+    const ALL: &str = "floors document group user";
+    let (_, services) = start().await;
+    let mut events = follow(&services, false, None).await;
+    assert_eq!(told(&mut events, 1).await, ["loaded"]);
+    let held = suspend(&services, "tom").await;
+    assert_eq!(told(&mut events, 1).await, [ALL]);
+    assert_eq!(told(&mut follow(&services, false, None).await, 2).await, [ALL, "loaded"]);
+    services.write_schema(call(), format!("{SCHEMA} definition folder {{}}")).await.expect("valid");
+    assert_eq!(told(&mut events, 1).await, ["floors document folder group user"]);
+    resume(&services, "tom").await;
+    assert_eq!(told(&mut events, 1).await, ["floors"]);
+    let late = told(&mut follow(&services, false, Some(held)).await, 4).await;
+    assert_eq!(late, [ALL, "loaded", "floors document folder group user", "floors"], "it had missed the end");
+}

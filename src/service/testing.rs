@@ -1,0 +1,292 @@
+//! A node for tests: a log of one member, applied in memory. It can lag, refuse, and apply others' commands first.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
+use quorate_core::model::{
+    Error, ErrorCode, Floors, Language, ObjectRef, RelationName, Revision, StoreId, SubjectRef, SuspensionHistory,
+    TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
+};
+use quorate_raft::{
+    Applied, CommandBody, FeatureLevel, Propose, ProposeError, RaiseLevel, Shadow, WriteSchema, apply_alone, floors_of,
+    level_of, log_time_of, shadow_of, suspensions_of,
+};
+use quorate_runtime::clock::wall_clock;
+use quorate_storage::store::{ExpiredChanges, KeyValues, MemoryStore, ReadView, StateBatch, StateStore, StoreCatalog};
+use tokio::sync::watch;
+
+use crate::{Call, Past, ServiceLimits, Services, StalenessBound};
+
+/// The lineage of every [`TestNode`].
+pub const LINEAGE: u64 = 0x51;
+/// The age up to which the node answers without asking.
+pub const CEILING: Duration = Duration::from_secs(10);
+const STORE: StoreId = StoreId::DEFAULT;
+
+/// The schema that most tests use.
+pub const SCHEMA: &str = "
+    definition user {}
+    definition group { relation member: user }
+    definition document {
+        relation owner: user
+        relation viewer: user | user:* | group#member
+        permission view = viewer + owner
+    }";
+
+/// A member of a cluster of one, in memory, which applies each proposal at once.
+#[derive(Default)]
+pub struct TestNode {
+    store: Arc<MemoryStore>,
+    /// The revision that is applied.
+    mark: watch::Sender<Revision>,
+    /// Every view that was asked for, in order.
+    pub asked: Mutex<Vec<Requirement>>,
+    /// The deadline of the last view.
+    pub waited_until: Mutex<Option<Instant>>,
+    /// Commands of other clients: each view applies one of them first.
+    pub meanwhile: Mutex<VecDeque<CommandBody>>,
+    /// One proposal at a time.
+    log: Mutex<()>,
+    /// The state that reads with minimal latency get, if not the latest.
+    pub lags_at: Mutex<Option<Revision>>,
+    /// The largest leader time, as if it had come with the log.
+    pub cluster_time: Mutex<TimestampMs>,
+    /// How far this node's clock is ahead of the leader's.
+    pub ahead_ms: Mutex<u64>,
+    /// The error for the next proposal.
+    pub fails_with: Mutex<Option<ProposeError>>,
+    /// Commands of other clients: each proposal applies one of them first.
+    pub others: Mutex<VecDeque<CommandBody>>,
+}
+
+impl TestNode {
+    /// A member with use cases attached.
+    pub fn start() -> (Arc<Self>, Arc<Services>) {
+        Self::start_with(Services::new(limits()))
+    }
+
+    /// The same, but streams end soon if their reader reads nothing.
+    pub fn start_impatient() -> (Arc<Self>, Arc<Services>) {
+        let mut services = Services::new(limits());
+        services.reader_patience = Duration::from_millis(200);
+        Self::start_with(services)
+    }
+
+    /// A member that `services` are attached to.
+    pub fn start_with(services: Services) -> (Arc<Self>, Arc<Services>) {
+        let node = Arc::new(Self::default());
+        let services = Arc::new(services);
+        services.attach(node.clone(), node.clone(), node.clone());
+        services.set_ready(true);
+        (node, services)
+    }
+
+    /// The index of the last entry.
+    pub fn applied(&self) -> Revision {
+        self.store.applied()
+    }
+
+    /// Writes a tuple without any checks.
+    pub fn put(&self, tuple: Tuple) {
+        let revision = Revision::new(self.store.applied().index() + 1);
+        let mut batch = self.store.batch();
+        batch.put(STORE, revision, &tuple).expect("writes");
+        batch.commit(revision).expect("commits");
+    }
+
+    /// Raises the feature level, which is the first one at the start.
+    pub fn raise(&self, to: FeatureLevel) {
+        self.apply(CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() }));
+    }
+
+    /// Applies `body` as the next entry of the log.
+    pub fn apply(&self, body: CommandBody) -> Applied {
+        let proposed_at = wall_clock().max(*self.cluster_time.lock());
+        let applied = apply_alone(&self.store, proposed_at, body);
+        self.mark.send_replace(applied.revision);
+        applied
+    }
+}
+
+impl Propose for TestNode {
+    fn propose(&self, body: CommandBody, _: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        async move {
+            let _turn = self.log.lock();
+            if let Some(error) = self.fails_with.lock().take() {
+                return Err(error);
+            }
+            if let Some(other) = self.others.lock().pop_front() {
+                self.apply(other);
+            }
+            Ok(self.apply(body))
+        }
+        .boxed()
+    }
+}
+
+impl ViewSource for TestNode {
+    fn view(
+        &self,
+        store: StoreId,
+        requirement: Requirement,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Arc<dyn ReadView>, Error>> {
+        self.asked.lock().push(requirement);
+        *self.waited_until.lock() = Some(deadline);
+        if let Some(other) = self.meanwhile.lock().pop_front() {
+            self.apply(other);
+        }
+        let applied = self.applied();
+        let revision = match requirement {
+            Requirement::FullyConsistent | Requirement::MaxStaleness { .. } | Requirement::MaxLag(_) => Ok(applied),
+            Requirement::MinimizeLatency => Ok(self.lags_at.lock().unwrap_or(applied)),
+            Requirement::AtLeastAsFresh(asked) if asked <= applied => {
+                // The applied state only grows.
+                let mut lags_at = self.lags_at.lock();
+                *lags_at = lags_at.map(|at| at.max(asked));
+                Ok(lags_at.unwrap_or(applied))
+            }
+            Requirement::AtExactSnapshot(asked) if asked <= applied => Ok(asked),
+            Requirement::AtLeastAsFresh(_) | Requirement::AtExactSnapshot(_) => {
+                Err(Error::new(ErrorCode::ZookieFromFuture, "from the future"))
+            }
+        };
+        async move { Ok(self.store.view(store, revision?)?) }.boxed()
+    }
+
+    fn floors(&self, store: StoreId) -> Arc<Floors> {
+        floors_of(&self.store, store)
+    }
+
+    fn suspensions(&self) -> Arc<SuspensionHistory> {
+        suspensions_of(&self.store)
+    }
+
+    fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>> {
+        shadow_of(&self.store, store)
+    }
+
+    fn directory(&self) -> &dyn StoreCatalog {
+        &*self.store
+    }
+
+    fn ledger(&self) -> &dyn KeyValues {
+        &*self.store
+    }
+
+    fn ceiling(&self) -> Duration {
+        CEILING
+    }
+
+    fn age(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+
+    fn lineage(&self) -> u64 {
+        LINEAGE
+    }
+
+    fn level(&self) -> FeatureLevel {
+        level_of(&self.store)
+    }
+
+    fn now(&self) -> TimestampMs {
+        let TimestampMs(own) = wall_clock();
+        TimestampMs(own + *self.ahead_ms.lock()).max(*self.cluster_time.lock())
+    }
+
+    fn log_time(&self) -> TimestampMs {
+        log_time_of(&self.store).max(*self.cluster_time.lock())
+    }
+}
+
+impl ChangeSource for TestNode {
+    fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
+        let mut mark = self.mark.subscribe();
+        async move {
+            mark.wait_for(|applied| *applied > revision).await.expect("the node outlives what waits for it");
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn remembered(&self, _: StoreId, _: Revision, _: usize) -> Result<Option<Changes>, Error> {
+        Ok(None)
+    }
+
+    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error> {
+        let mut told = Changes { records: Vec::new(), through: self.applied() };
+        self.store.changes(store, after, told.through, &mut |at, record| {
+            if told.records.len() == most {
+                told.through = told.records.last().map_or(after, |(last, _)| *last);
+                return ControlFlow::Break(());
+            }
+            told.records.push((at, Arc::new(record)));
+            ControlFlow::Continue(())
+        })?;
+        Ok(told)
+    }
+
+    fn revision_at(&self, store: StoreId, time: TimestampMs) -> Result<Revision, Error> {
+        quorate_consistency::revision_at(&*self.store, store, time)
+    }
+
+    fn expired_until(&self, store: StoreId) -> Result<TimestampMs, Error> {
+        match self.store.expired_changes(store)? {
+            ExpiredChanges::Until(last) => Ok(last),
+            ExpiredChanges::Unknown => Ok(self.log_time()),
+        }
+    }
+}
+
+/// Limits that no test reaches by accident.
+pub fn limits() -> ServiceLimits {
+    let wait = Duration::from_secs(20);
+    ServiceLimits { concurrent_evaluations: 2, evaluation_wait: wait, request_timeout: wait }
+}
+
+/// A call to the default store, with ample time.
+pub fn call() -> Call {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let (language, staleness) = (Language::Spicedb, StalenessBound::None);
+    Call { store: STORE, language, deadline, stream_deadline: None, staleness, version: None, past: Past::default() }
+}
+
+/// `document:a#viewer@user:b`, `…@group:g#member`.
+pub fn key(text: &str) -> TupleKey {
+    let (resource, rest) = text.split_once('#').expect("has a relation");
+    let (relation, subject) = rest.split_once('@').expect("has a subject");
+    let (subject, subject_relation) = subject.split_once('#').unwrap_or((subject, ""));
+    let object = |text: &str| text.split_once(':').map(|(kind, id)| (kind.to_owned(), id.to_owned())).expect("type:id");
+    let ((resource_type, resource_id), (subject_type, subject_id)) = (object(resource), object(subject));
+    TupleKey {
+        resource: ObjectRef::new(&resource_type, &resource_id).expect("valid"),
+        relation: RelationName::new(relation).expect("valid"),
+        subject: SubjectRef::new(&subject_type, &subject_id, subject_relation).expect("valid"),
+    }
+}
+
+/// An update of the tuple that `text` spells, as for [`key`].
+pub fn update(kind: UpdateKind, text: &str) -> TupleUpdate {
+    TupleUpdate { kind, tuple: Tuple::unqualified(key(text)) }
+}
+
+/// Another client's schema change, without conditions.
+pub fn schema_change(node: &TestNode, text: &str) -> CommandBody {
+    let current = node.store.view(STORE, node.applied()).expect("readable");
+    CommandBody::WriteSchema(WriteSchema {
+        store: STORE,
+        replaces: current.metadata().schema().expect("readable").map(|schema| schema.revision),
+        orphan_guards: Vec::new(),
+        judged_at: current.revision(),
+        expired_by: TimestampMs(0),
+        text: text.to_owned(),
+        request: None,
+    })
+}

@@ -1,0 +1,105 @@
+//! Sends the tuples of one view in pages, however slow the reader is. Never more than a few pages are in memory, and no
+//! page has expired tuples.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_consistency::ViewSource;
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{Error, TimestampMs, Tuple, TupleFilter, TupleKey};
+use quorate_storage::store::ReadView;
+
+use crate::evaluation_pool::EvaluationPool;
+use crate::stream_sender::{StreamError, StreamSender};
+
+/// Pages that wait for the reader.
+pub(super) const PAGES_AHEAD: usize = 2;
+/// Advice for a reader whose stream ended too early.
+pub(super) const ADVICE: &str = "continue after the last cursor";
+/// A page ends once its names and contexts exceed this, so that it fits into a message that clients accept.
+const PAGE_BYTES: usize = 2 << 20;
+/// A page ends after this many rows, even without a tuple: so a filter that matches little holds no thread for long,
+/// and a reader that has gone is noticed.
+const PAGE_ROWS: usize = if cfg!(test) { 700 } else { 50_000 };
+
+/// The part to read.
+#[derive(Debug, Clone)]
+pub(super) struct Extent {
+    /// Strictly after this one.
+    pub(super) after: Option<TupleKey>,
+    /// Most tuples in one page.
+    pub(super) page_tuples: usize,
+    /// Most tuples in all.
+    pub(super) limit: usize,
+}
+
+/// A read in progress.
+pub(super) struct Pager {
+    pub(super) pool: EvaluationPool,
+    pub(super) page_timeout: Duration,
+    pub(super) view: Arc<dyn ReadView>,
+    pub(super) filter: Arc<TupleFilter>,
+    /// Provides the time. What has expired when a page is made is not in it.
+    pub(super) views: Arc<dyn ViewSource>,
+    /// The time that counts instead, if the read is about one.
+    pub(super) at: Option<TimestampMs>,
+}
+
+/// Some tuples, and the position to continue after; `None` at the end.
+struct Page {
+    tuples: Vec<Tuple>,
+    next: Option<TupleKey>,
+}
+
+impl Pager {
+    /// Reads page by page, and sends what `shape` makes of each.
+    pub(super) async fn run<T>(self, pages: StreamSender<T>, extent: Extent, shape: impl Fn(Vec<Tuple>) -> T) {
+        let ended = self.read(&pages, extent, shape).await;
+        pages.end(ended);
+    }
+
+    async fn read<T>(
+        &self,
+        pages: &StreamSender<T>,
+        mut extent: Extent,
+        shape: impl Fn(Vec<Tuple>) -> T,
+    ) -> Result<(), StreamError> {
+        while extent.limit > 0 {
+            let room = pages.room().await?;
+            let wanted = extent.limit.min(extent.page_tuples);
+            let page = self.page(pages.step(self.page_timeout), extent.after.take(), wanted);
+            let page = pages.while_read(page).await?;
+            extent.limit -= page.tuples.len();
+            if !page.tuples.is_empty() {
+                room.send(shape(page.tuples));
+            }
+            extent.after = page.next;
+            if extent.after.is_none() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    async fn page(&self, deadline: Instant, after: Option<TupleKey>, wanted: usize) -> Result<Page, Error> {
+        let (view, filter, views) = (Arc::clone(&self.view), Arc::clone(&self.filter), Arc::clone(&self.views));
+        let at = self.at;
+        let read = move |_: &CancelToken| {
+            let (now, mut tuples, mut bytes) = (at.unwrap_or_else(|| views.now()), Vec::<Tuple>::new(), 0);
+            let passed = view.tuples().scan_some(&filter, after.as_ref(), PAGE_ROWS, &mut |row| {
+                if row.tuple.qualifiers.expired(now) {
+                    return ControlFlow::Continue(());
+                }
+                bytes += row.tuple.text_bytes();
+                tuples.push(row.tuple);
+                let full = tuples.len() >= wanted || bytes > PAGE_BYTES;
+                if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+            let full = tuples.len() >= wanted || bytes > PAGE_BYTES;
+            let next = if full { tuples.last().map(|last| last.key.clone()) } else { passed };
+            Ok(Page { tuples, next })
+        };
+        self.pool.go_on(deadline, read).await
+    }
+}

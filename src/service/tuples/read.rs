@@ -1,0 +1,98 @@
+//! Reads by filter: tuples one by one, each with a cursor, all from one view.
+
+use std::sync::Arc;
+
+use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
+use quorate_core::model::{Error, Tuple, TupleFilter, limits};
+use quorate_storage::store::ReadView;
+use tokio::sync::mpsc;
+
+use super::pages::{self, Extent, PAGES_AHEAD, Pager};
+use super::validation;
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::read_context::ReadContext;
+use crate::request_digest::PagedRead;
+use crate::stream_sender::StreamSender;
+use crate::{Call, Consistency, Services};
+
+/// Tuples read from the store at once.
+const PAGE_TUPLES: usize = 500;
+
+/// A read of the tuples that match a filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadTuples {
+    /// The required freshness. Ignored if there is a cursor.
+    pub consistency: Consistency,
+    /// The filter.
+    pub filter: TupleFilter,
+    /// The most tuples to return; 0 for all.
+    pub limit: usize,
+    /// Continues after the tuple with this cursor, at the same state. All other fields must be unchanged.
+    pub cursor: Option<String>,
+}
+
+/// A tuple, and the cursor for what follows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TupleWithCursor {
+    /// The tuple.
+    pub tuple: Tuple,
+    /// Opaque.
+    pub cursor: String,
+}
+
+/// The answer to a read.
+#[derive(Debug)]
+pub struct TupleStream {
+    /// The state that all pages are about.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+    /// The tuples. The stream ends after the last page, or after an error. Dropping it ends the read.
+    pub pages: mpsc::Receiver<Result<Vec<TupleWithCursor>, Error>>,
+}
+
+impl Services {
+    /// Reads tuples, in the order of the store.
+    pub async fn read_tuples(&self, call: Call, request: ReadTuples) -> Result<TupleStream, Error> {
+        validation::check_limit(request.limit, limits::READ_LIMIT)?;
+        validation::check_filter_shape(&request.filter)?;
+        // As in SpiceDB, a cursor is only valid for the same request.
+        let ReadTuples { consistency, filter, limit, cursor: _ } = &request;
+        let digest = Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
+        let (cursor, scope) = (request.cursor.as_deref(), scope(&request.filter));
+        let (basis, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
+        let after = place.map(StreamPosition::tuple).transpose()?;
+        let (named_in, filter) = (basis.clone(), request.filter.clone());
+        self.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
+        let ReadContext { view, zookie, raised, .. } = basis;
+
+        let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.stream_terms(call, pages::ADVICE));
+        let limit = if request.limit == 0 { usize::MAX } else { request.limit };
+        let shape = move |tuples: Vec<Tuple>| {
+            let with_cursor = |tuple: Tuple| {
+                let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(tuple.key.clone())).encode();
+                TupleWithCursor { tuple, cursor }
+            };
+            tuples.into_iter().map(with_cursor).collect()
+        };
+        let pager = self.pager(call, view, request.filter)?;
+        tokio::spawn(pager.run(outlet, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
+        Ok(TupleStream { zookie, raised, pages })
+    }
+
+    pub(super) fn pager(&self, call: Call, view: Arc<dyn ReadView>, filter: TupleFilter) -> Result<Pager, Error> {
+        Ok(Pager {
+            pool: self.pool.clone(),
+            page_timeout: self.limits.request_timeout,
+            view,
+            filter: Arc::new(filter),
+            views: Arc::clone(self.views()?),
+            at: call.past.at,
+        })
+    }
+}
+
+/// The types of the objects that a filter can match.
+pub(crate) fn scope(filter: &TupleFilter) -> AnswerTypes<'_> {
+    filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type)
+}

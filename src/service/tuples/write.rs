@@ -1,0 +1,239 @@
+//! Writes: judged against a schema here, against the data where the log is applied.
+//!
+//! A write is proposed with the revision of the schema that judged it. If apply finds another one in force, the write
+//! is judged and proposed again. So apply never compiles a schema, and no write gets in that its schema forbids.
+
+use std::sync::Arc;
+
+use foldhash::{HashSet, HashSetExt as _};
+use quorate_consistency::Requirement;
+use quorate_core::model::{
+    Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind, limits,
+};
+use quorate_core::schema::Schema;
+use quorate_raft::{Prescanned, ProposalResult, WriteRefusal};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::metadata_of;
+
+use super::{attributes, validation};
+use crate::idempotency::{Precheck, keyed};
+use crate::read_context::ReadContext;
+use crate::request_digest::RepeatableWrite;
+use crate::schema_cache::ReadySchema;
+use crate::{Call, Services, WriteReceipt};
+
+/// How often a write is judged at most, if the schema keeps changing meanwhile.
+const ATTEMPTS: usize = 5;
+/// The most updates and preconditions of a write that is judged on the network thread.
+const AT_ONCE: usize = 16;
+
+/// Changes to tuples, all or nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct WriteTuples {
+    /// The changes.
+    pub updates: Vec<TupleUpdate>,
+    /// Conditions that must hold before.
+    pub preconditions: Vec<Precondition>,
+    /// Metadata for watchers: JSON text, or empty.
+    pub metadata_json: String,
+    /// The idempotency key, if the write may be repeated.
+    pub key: Option<IdempotencyKey>,
+}
+
+/// The schema that a write is valid under.
+struct Judgement {
+    /// The revision by which apply knows it.
+    schema_revision: Revision,
+    ready: Arc<ReadySchema>,
+}
+
+/// Says that the cluster cannot have the write yet, if only the state to validate it against was out of reach.
+fn before_proposal(mut error: Error) -> Error {
+    if error.code == ErrorCode::Unavailable {
+        error.message.insert_str(0, "nothing was written: ");
+    }
+    error
+}
+
+impl Services {
+    /// Changes tuples. The zookie names the state that has all of the changes.
+    pub async fn write_tuples(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
+        check_shape(&request)?;
+        if request.updates.is_empty() && request.preconditions.is_empty() && request.key.is_none() {
+            // Nothing to write, to judge or to remember: the present state satisfies the request.
+            let basis = self.basis(call, Requirement::FullyConsistent).await?;
+            return Ok(WriteReceipt { zookie: basis.zookie, replayed: false });
+        }
+        self.propose_write(call, request).await
+    }
+
+    /// Judges and proposes a write whose shape was checked.
+    pub(super) async fn propose_write(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
+        let WriteTuples { updates, preconditions, metadata_json, key } = &request;
+        let keyed = keyed(key.clone(), RepeatableWrite::Tuples { updates, preconditions, metadata_json });
+        // Clients of OpenFGA read when a relationship was written. A repeated write has another time, but the same digest.
+        let metadata_json = if call.language == Language::Openfga && metadata_json.is_empty() {
+            metadata_of(self.views()?.now())
+        } else {
+            metadata_json.clone()
+        };
+        let request = Arc::new(request);
+        let mut requirement = Requirement::MinimizeLatency;
+        for _ in 0..ATTEMPTS {
+            // An earlier attempt with the same key may have taken effect.
+            let explain = |error| if request.key.is_some() { error } else { before_proposal(error) };
+            let judged = self.judge(call, requirement, &request).await.map_err(explain)?;
+            let found = match &judged {
+                Precheck::InOrder(_) => self.look(call, requirement, &request.preconditions, None).await?,
+                Precheck::Refused(_) => None,
+            };
+            let write = |Judgement { schema_revision, ready }| {
+                let was_judged = Mutant::JudgedAtPropose.is_on();
+                let change = quorate_raft::WriteTuples {
+                    store: call.store,
+                    schema_revision,
+                    preconditions: if was_judged { Vec::new() } else { request.preconditions.clone() },
+                    updates: attributes::marked(ready.schema(), &request.updates),
+                    metadata_json: metadata_json.clone(),
+                    request: keyed.clone(),
+                };
+                Prescanned { change, found }
+            };
+            let ProposalResult { revision, repeated, outcome } =
+                self.settle(call, keyed.as_ref(), judged, write).await?;
+            match outcome {
+                Ok(()) => return self.written(call.store, revision, repeated),
+                Err(WriteRefusal::SchemaChanged { current }) => {
+                    requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
+                }
+                Err(WriteRefusal::Outdated) => requirement = Requirement::FullyConsistent,
+                Err(WriteRefusal::PreconditionFailed { position }) => {
+                    return Err(validation::precondition_failed(position, &request.preconditions));
+                }
+                Err(WriteRefusal::AlreadyExists { key }) => return Err(validation::already_exists(&key)),
+                Err(WriteRefusal::Owned { relation, source }) => return Err(validation::owned(&relation, &source)),
+            }
+        }
+        const MESSAGE: &str = "nothing was written: the schema, or relationships that the preconditions match, kept \
+                               changing during the write; try again";
+        Err(Error::new(ErrorCode::Conflict, MESSAGE))
+    }
+
+    /// A schema under which `request` is valid.
+    ///
+    /// This node may lag, so that its schema refuses what the latest one allows: only the latest one refuses for good.
+    async fn judge(
+        &self,
+        call: Call,
+        first: Requirement,
+        request: &Arc<WriteTuples>,
+    ) -> Result<Precheck<Judgement>, Error> {
+        match self.judge_under(call, first, request).await? {
+            Precheck::InOrder(judgement) => Ok(Precheck::InOrder(judgement)),
+            Precheck::Refused(_) => self.judge_under(call, Requirement::FullyConsistent, request).await,
+        }
+    }
+
+    async fn judge_under(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        request: &Arc<WriteTuples>,
+    ) -> Result<Precheck<Judgement>, Error> {
+        let basis = self.basis(call, requirement).await?;
+        // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
+        if request.updates.len() + request.preconditions.len() <= AT_ONCE
+            && self.pool.has_time()
+            && !Mutant::JudgedAtPropose.is_on()
+            && let Some(ready) = basis.in_force_alone()
+            && let Some(schema_revision) = basis.judged_by(ready.revision)
+            && !attributes::adds_to_sets(ready.schema(), &request.updates)
+            && check_names(ready.schema(), request).is_ok()
+        {
+            return Ok(Precheck::InOrder(Judgement { schema_revision, ready }));
+        }
+        let request = Arc::clone(request);
+        self.pool
+            .run(call.deadline, move || {
+                let ready = basis.in_force()?;
+                let Some(schema_revision) = basis.judged_by(ready.revision) else {
+                    const MESSAGE: &str = "there is no schema yet; write one first";
+                    return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
+                };
+                #[cfg(feature = "mutants")]
+                if Mutant::JudgedAtPropose.is_on()
+                    && let Err(refused) = validation::judge_preconditions(basis.view.as_ref(), &request.preconditions)
+                {
+                    return Ok(Precheck::Refused(refused));
+                }
+                let others = others(&basis)?;
+                let judged = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
+                let judged = judged.and(attributes::check_sets(ready.schema(), &request.updates, basis.view.as_ref())?);
+                Ok(judged.map(|()| Judgement { schema_revision, ready }).into())
+            })
+            .await
+    }
+}
+
+/// The schemas that judge a write beside the active one: the version that is being rolled out, since all
+/// relationships must be valid under it whenever it comes into force, and the version that the request names.
+fn others(basis: &ReadContext) -> Result<Vec<(String, Arc<ReadySchema>)>, Error> {
+    let mut others = Vec::new();
+    if let Some((rollout, version)) = basis.rollout() {
+        others.push((format!("version {}, which is being rolled out,", rollout.version), basis.ready(version)?));
+    }
+    if let Some(pinned) = basis.pinned() {
+        others.push(("the version that the request names".to_owned(), basis.ready(pinned)?));
+    }
+    Ok(others)
+}
+
+fn check_beside(others: &[(String, Arc<ReadySchema>)], request: &WriteTuples) -> Result<(), Error> {
+    let written = || request.updates.iter().filter(|update| update.kind != UpdateKind::Delete);
+    for (name, ready) in others {
+        written().try_for_each(|update| ready.schema().check_tuple(&update.tuple)).map_err(|mut error| {
+            error.message = format!("{name} does not accept the relationship: {}", error.message);
+            error
+        })?;
+    }
+    Ok(())
+}
+
+fn check_names(schema: &Schema, request: &WriteTuples) -> Result<(), Error> {
+    validation::check_precondition_names(schema, &request.preconditions)?;
+    request.updates.iter().try_for_each(|TupleUpdate { kind, tuple }| match kind {
+        UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
+            schema.check_tuple(tuple)
+        }
+        UpdateKind::Delete => schema.check_deletion(tuple),
+    })?;
+    attributes::check_single(schema, &request.updates)
+}
+
+/// Checks everything that needs no state, in SpiceDB's order, which decides the error for a request with two faults.
+fn check_shape(request: &WriteTuples) -> Result<(), Error> {
+    validation::check_subjects(request.preconditions.iter().map(|precondition| &precondition.filter))?;
+    validation::check_metadata(&request.metadata_json)?;
+    let (count, most) = (request.updates.len(), limits::UPDATES_PER_WRITE);
+    if count > most {
+        let message = format!("the request has {count} updates, but the limit is {most}; split it");
+        return Err(Error::new(ErrorCode::TooManyUpdates, message)
+            .with("update_count", count)
+            .with("maximum_updates_allowed", most));
+    }
+    validation::check_precondition_count(&request.preconditions)?;
+    let mut seen = HashSet::with_capacity(count);
+    for TupleUpdate { kind: _, tuple } in &request.updates {
+        if !seen.insert(&tuple.key) {
+            return Err(twice(&tuple.key));
+        }
+    }
+    validation::check_precondition_filters(&request.preconditions)
+}
+
+fn twice(key: &TupleKey) -> Error {
+    let message = format!("`{key}` is updated twice; a write can update each relationship only once");
+    Error::new(ErrorCode::DuplicateUpdate, message)
+        .with("definition_name", &key.resource.object_type)
+        .with("relationship", key)
+}

@@ -1,0 +1,376 @@
+//! Watch: streams the changes, transaction by transaction, in the order of the log, on any node.
+//!
+//! Invariants: a transaction is sent whole or not at all; between the start and the last token, none is sent twice and
+//! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
+//! One that reads nothing keeps its place but no data, and gets an error after a while.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource, Zookie, ZookieError, ZookieOrigin};
+use quorate_core::engine::CancelToken;
+use quorate_core::model::{
+    Error, ErrorCode, Revision, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, limits,
+};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{ChangeRecord, ReadView};
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use crate::evaluation_pool::EvaluationPool;
+use crate::read_context::lost;
+use crate::stores::deleted;
+use crate::stream_sender::{StreamError, StreamSender};
+use crate::tuples::validation;
+use crate::{Call, Services};
+
+/// Messages that wait for the reader.
+const MESSAGES_AHEAD: usize = 16;
+/// Transactions read from the changelog at once.
+const TRANSACTIONS_AT_ONCE: usize = 128;
+/// Tuples in one message of a snapshot.
+const TUPLES_AT_ONCE: usize = 500;
+/// Rows that are read at once for it, whether they match or not.
+const ROWS_AT_ONCE: usize = if cfg!(test) { 700 } else { 50_000 };
+/// Shortest interval between two checkpoints.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// After this long without changes, the last checkpoint is repeated, since proxies end silent streams.
+const LONGEST_SILENCE: Duration = if cfg!(test) { Duration::from_millis(200) } else { Duration::from_secs(20) };
+
+/// A request to watch changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Watch {
+    /// Where to begin.
+    pub start: WatchStart,
+    /// Only tuples of these resource types; empty for all.
+    pub object_types: Vec<TypeName>,
+    /// Only tuples that also match one of these; empty for all.
+    pub filters: Vec<TupleFilter>,
+    /// What is sent besides the changes of tuples.
+    pub kinds: WatchKinds,
+}
+
+/// Where a watch begins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchStart {
+    /// With what is written from now on.
+    Now,
+    /// After the state that the token names.
+    After(String),
+    /// With all tuples of the latest state, as touches, then what is written after it.
+    Snapshot,
+}
+
+/// The kinds of event that are wanted besides the changes of tuples, which every watch gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct WatchKinds {
+    /// Changes of the schema.
+    pub schema: bool,
+    /// Checkpoints.
+    pub checkpoints: bool,
+}
+
+/// One message of a watch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchEvent {
+    /// A part of the snapshot. It has no token: an interrupted snapshot must begin again.
+    Snapshot {
+        /// Existing tuples, each as a touch.
+        updates: Vec<TupleUpdate>,
+    },
+    /// The changes of one transaction, as far as they were asked for.
+    Tuples {
+        /// The updates, in the order of the request that wrote them.
+        updates: Vec<TupleUpdate>,
+        /// The caller's metadata as JSON text; empty for none.
+        metadata_json: String,
+        /// The state after the transaction.
+        zookie: Zookie,
+    },
+    /// The schema was replaced.
+    Schema {
+        /// The first state with the new schema.
+        zookie: Zookie,
+    },
+    /// Everything up to this state was sent.
+    Checkpoint {
+        /// The state.
+        zookie: Zookie,
+    },
+}
+
+/// The messages of a watch. Ends only with an error, or when it is dropped.
+pub type WatchStream = mpsc::Receiver<Result<WatchEvent, Error>>;
+
+impl Services {
+    /// Begins to watch. `RevisionExpired` means that the start is older than the retained history.
+    pub async fn watch(&self, call: Call, watch: Watch) -> Result<WatchStream, Error> {
+        check_shape(&watch)?;
+        let lineage = self.lineage()?;
+        let requirement = match &watch.start {
+            WatchStart::Now | WatchStart::Snapshot => Requirement::FullyConsistent,
+            WatchStart::After(token) => {
+                let zookie = start_zookie(token, call.store)?;
+                Requirement::AtLeastAsFresh(start_revision(zookie, self.views()?.kinship(zookie)?)?)
+            }
+        };
+        let basis = self.basis(call, requirement).await?;
+        let (store, view, filters) = (basis.store, Arc::clone(&basis.view), watch.filters.clone());
+        let check_names = move || {
+            let ready = basis.schema()?;
+            filters.iter().try_for_each(|filter| ready.schema().check_filter(filter))
+        };
+        self.pool.run(call.deadline, check_names).await?;
+        let changes = self.changes()?;
+        let (from, snapshot) = match (&watch.start, requirement) {
+            (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) if Mutant::WatchOffByOne.is_on() => {
+                (Revision::new(start.index() + 1), None)
+            }
+            (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) => (start, None),
+            (WatchStart::Snapshot, _) => (view.revision(), Some(view)),
+            (WatchStart::Now | WatchStart::After(_), _) => (view.revision(), None),
+        };
+        // If the start is too old, the call fails at once, and not the stream.
+        let source = Arc::clone(&changes);
+        let first = self.pool.run(call.deadline, move || source.changes(store, from, TRANSACTIONS_AT_ONCE)).await?;
+        let terms = self.stream_terms(call, "continue after the last token");
+        let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+        let watcher = Watcher {
+            pool: self.pool.clone(),
+            read_timeout: self.limits.request_timeout,
+            stopping: self.stopping.clone(),
+            changes,
+            store,
+            lineage,
+            wanted: watch,
+            views: Arc::clone(self.views()?),
+        };
+        tokio::spawn(async move {
+            let ended = watcher.run(&outlet, from, snapshot, first).await;
+            outlet.end(ended);
+        });
+        Ok(events)
+    }
+}
+
+fn check_shape(watch: &Watch) -> Result<(), Error> {
+    let (given, most) = (watch.object_types.len().max(watch.filters.len()), limits::WATCH_FILTERS);
+    if given > most {
+        let message = format!("the watch has {given} filters, but the limit is {most}");
+        return Err(Error::new(ErrorCode::InvalidFilter, message));
+    }
+    watch.filters.iter().try_for_each(validation::check_filter_shape)
+}
+
+fn start_zookie(token: &str, store: StoreId) -> Result<Zookie, Error> {
+    const OF_ANOTHER: &str = "this token is from another store; start again with a snapshot";
+    const MESSAGE: &str = "this is a ZedToken from SpiceDB, which names no state of this cluster; start again with a \
+                           snapshot, or without a token";
+    let zookie = Zookie::decode(token).map_err(|error| match error {
+        ZookieError::OfSpicedb => Error::new(ErrorCode::InvalidZookie, MESSAGE),
+        ZookieError::NotAZookie | ZookieError::Damaged | ZookieError::NewerVersion(_) => error.into(),
+    })?;
+    if zookie.store == store { Ok(zookie) } else { Err(Error::new(ErrorCode::InvalidZookie, OF_ANOTHER)) }
+}
+
+/// Refuses a token of another cluster: continuing after it would miss changes, or send wrong ones.
+fn start_revision(zookie: Zookie, kinship: ZookieOrigin) -> Result<Revision, Error> {
+    const MESSAGE: &str = "this token is from another cluster; start again with a snapshot";
+    match kinship {
+        ZookieOrigin::Shared => Ok(zookie.revision),
+        ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+        ZookieOrigin::Foreign => Err(Error::new(ErrorCode::ForeignZookie, MESSAGE)),
+    }
+}
+
+type Events = StreamSender<WatchEvent>;
+
+struct Watcher {
+    pool: EvaluationPool,
+    read_timeout: Duration,
+    stopping: CancellationToken,
+    changes: Arc<dyn ChangeSource>,
+    store: StoreId,
+    lineage: u64,
+    wanted: Watch,
+    /// Provides the time by which relationships of a snapshot have expired, and whether the store still exists.
+    views: Arc<dyn ViewSource>,
+}
+
+impl Watcher {
+    /// Runs until there is a reason to end.
+    async fn run(
+        &self,
+        events: &Events,
+        from: Revision,
+        snapshot: Option<Arc<dyn ReadView>>,
+        first: Changes,
+    ) -> Result<(), StreamError> {
+        if let Some(view) = snapshot {
+            self.tell_snapshot(events, view).await?;
+            // The only token of a snapshot: a client that gets it has the whole snapshot.
+            self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(from) }).await?;
+        }
+        let mut told = self.tell(events, first).await?;
+        let mut announced = from;
+        let mut ticks = tokio::time::interval(CHECKPOINT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let checkpoints = self.wanted.kinds.checkpoints;
+        loop {
+            let due = checkpoints && told > announced;
+            tokio::select! {
+                biased;
+                () = self.stopping.cancelled() => return Err(Some(stopping())),
+                ended = events.over() => return Err(ended),
+                _ = ticks.tick(), if due => {
+                    announced = told;
+                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(told) }).await?;
+                }
+                () = tokio::time::sleep(LONGEST_SILENCE), if checkpoints => {
+                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(told) }).await?;
+                }
+                waited = self.changes.applied_after(told) => {
+                    waited.map_err(Some)?;
+                    let next = self.read(events, told).await?;
+                    told = self.tell(events, next).await?;
+                }
+            }
+        }
+    }
+
+    async fn read(&self, events: &Events, after: Revision) -> Result<Changes, StreamError> {
+        if let Some(known) = self.changes.remembered(self.store, after, TRANSACTIONS_AT_ONCE).map_err(Some)? {
+            return Ok(known);
+        }
+        let (source, store) = (Arc::clone(&self.changes), self.store);
+        let read = move |_: &CancelToken| source.changes(store, after, TRANSACTIONS_AT_ONCE);
+        self.step(events, read).await
+    }
+
+    /// Runs a step of the work, as long as it is of use. Every watch at the end of the log takes one at the same time,
+    /// so it waits if the queue of evaluations is full.
+    async fn step<T, W>(&self, events: &Events, work: W) -> Result<T, StreamError>
+    where
+        T: Send + 'static,
+        W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
+    {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(Some(stopping())),
+            done = events.while_read(self.pool.go_on(events.step(self.read_timeout), work)) => done,
+        }
+    }
+
+    /// Sends `changes`, and returns the revision up to which everything was sent.
+    async fn tell(&self, events: &Events, changes: Changes) -> Result<Revision, StreamError> {
+        for (at, record) in &changes.records {
+            // The last message about a store that was deleted.
+            if record.schema_changed
+                && !self.views.directory().has_store(self.store).map_err(|error| Some(error.into()))?
+            {
+                return Err(Some(deleted()));
+            }
+            let updates = self.wanted_updates(record);
+            if !updates.is_empty() {
+                let metadata_json = record.metadata_json.clone();
+                self.send(events, WatchEvent::Tuples { updates, metadata_json, zookie: self.zookie(*at) }).await?;
+            }
+            if record.schema_changed && self.wanted.kinds.schema {
+                self.send(events, WatchEvent::Schema { zookie: self.zookie(*at) }).await?;
+            }
+        }
+        Ok(changes.through)
+    }
+
+    async fn tell_snapshot(&self, events: &Events, view: Arc<dyn ReadView>) -> Result<(), StreamError> {
+        let filters = match self.wanted.filters.as_slice() {
+            [] if self.wanted.object_types.is_empty() => vec![TupleFilter::default()],
+            [] => {
+                let of_type = |name: &TypeName| TupleFilter { resource_type: Some(name.clone()), ..Default::default() };
+                self.wanted.object_types.iter().map(of_type).collect()
+            }
+            given => given.to_vec(),
+        };
+        for (position, filter) in filters.iter().enumerate() {
+            let mut after = None;
+            loop {
+                let (view, filter) = (Arc::clone(&view), filter.clone());
+                let page = move |_: &CancelToken| page_of(view.as_ref(), &filter, after.as_ref());
+                let (tuples, next) = self.step(events, page).await?;
+                let now = self.views.now();
+                // What an earlier filter matches was sent with it.
+                let is_new = |Tuple { key, qualifiers }: &Tuple| {
+                    !qualifiers.expired(now)
+                        && self.is_of_wanted_type(key)
+                        && !filters[..position].iter().any(|earlier| earlier.matches_qualified(key, qualifiers))
+                };
+                let touch = |tuple| TupleUpdate { kind: UpdateKind::Touch, tuple };
+                let updates: Vec<TupleUpdate> = tuples.into_iter().filter(is_new).map(touch).collect();
+                if !updates.is_empty() {
+                    self.send(events, WatchEvent::Snapshot { updates }).await?;
+                }
+                after = next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn wanted_updates(&self, record: &ChangeRecord) -> Vec<TupleUpdate> {
+        let filters = &self.wanted.filters;
+        let wanted = |update: &&TupleUpdate| {
+            let Tuple { key, qualifiers } = &update.tuple;
+            self.is_of_wanted_type(key)
+                && (filters.is_empty() || filters.iter().any(|filter| filter.matches_qualified(key, qualifiers)))
+        };
+        record.updates.iter().filter(wanted).cloned().collect()
+    }
+
+    fn is_of_wanted_type(&self, key: &TupleKey) -> bool {
+        let types = &self.wanted.object_types;
+        types.is_empty() || types.contains(&key.resource.object_type)
+    }
+
+    fn zookie(&self, revision: Revision) -> Zookie {
+        Zookie { lineage: self.lineage, shard: 0, revision, store: self.store }
+    }
+
+    async fn send(&self, events: &Events, event: WatchEvent) -> Result<(), StreamError> {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(Some(stopping())),
+            room = events.room() => {
+                room?.send(event);
+                Ok(())
+            }
+        }
+    }
+}
+
+fn stopping() -> Error {
+    const MESSAGE: &str = "this node is stopping; continue at another one, after the last token";
+    Error::new(ErrorCode::Unavailable, MESSAGE)
+}
+
+/// Some tuples, and the position to continue after; `None` at the end.
+fn page_of(
+    view: &dyn ReadView,
+    filter: &TupleFilter,
+    after: Option<&TupleKey>,
+) -> Result<(Vec<Tuple>, Option<TupleKey>), Error> {
+    let mut page: Vec<Tuple> = Vec::new();
+    let passed = view.tuples().scan_some(filter, after, ROWS_AT_ONCE, &mut |row| {
+        page.push(row.tuple);
+        if page.len() < TUPLES_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    let full = page.last().filter(|_| page.len() == TUPLES_AT_ONCE);
+    let next = full.map(|last| last.key.clone()).or(passed);
+    Ok((page, next))
+}
+
+#[cfg(test)]
+mod tests;

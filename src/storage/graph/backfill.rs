@@ -1,0 +1,190 @@
+//! Fills a graph from the store while both are written to: first from a view, then from the changelog. Apply waits only
+//! for the last few changes.
+
+use std::ops::ControlFlow;
+use std::time::Instant;
+
+use quorate_core::graph::{GraphFull, GraphWriter, RelationSet};
+use quorate_core::model::{Revision, StoreId, TupleFilter, UpdateKind};
+use quorate_runtime::{log_info, log_warn};
+
+use super::Graphs;
+use crate::store::{StateStore, StoreError};
+
+/// Relationships that are read at once.
+const PAGE: usize = 1_000;
+/// Apply waits while the graph catches up with at most about this many changes.
+const MAX_FINAL_CHANGES: usize = 200;
+
+/// The result of filling a graph.
+enum BackfillResult {
+    /// The graph is ready.
+    Done,
+    /// Filling must start again.
+    Outdated,
+    /// Filling must start again, with fewer relations.
+    TooLarge(RelationSet),
+    /// The store cannot have a graph.
+    Never,
+}
+
+impl Graphs {
+    /// Fills the graph of one store that was requested from `state`, and frees removed graphs. Slow; stops when
+    /// `goes_on` returns false. Returns false if there is nothing to do.
+    pub fn fill_next(&self, state: &dyn StateStore, goes_on: &dyn Fn() -> bool) -> Result<bool, StoreError> {
+        drop(self.take_removed());
+        let Some(store) = self.next_wanted() else { return Ok(false) };
+        let mut scope = RelationSet::all();
+        loop {
+            match self.fill(state, store, scope, goes_on) {
+                Ok(BackfillResult::Done | BackfillResult::Never) => return Ok(true),
+                Ok(BackfillResult::TooLarge(less)) => scope = less,
+                Ok(BackfillResult::Outdated) => {
+                    self.want(store);
+                    return Ok(goes_on());
+                }
+                Err(error) => {
+                    self.want(store);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Requests the graph of `store` before any reader does.
+    pub fn fill_soon(&self, store: StoreId) {
+        if self.are_on() {
+            self.want(store);
+        }
+    }
+
+    fn fill(
+        &self,
+        state: &dyn StateStore,
+        store: StoreId,
+        scope: RelationSet,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<BackfillResult, StoreError> {
+        let begin = Instant::now();
+        let epoch = self.lock().epoch;
+        // Not beyond the other graphs: later changes are fed to this graph too, once it is added.
+        let mut through = self.reached().revision();
+        let view = state.view(store, through)?;
+        let mut writer = GraphWriter::new(scope, self.reached().clone());
+        let mut after = None;
+        loop {
+            let mut taken = Ok(());
+            after = view.tuples().scan_some(&TupleFilter::default(), after.as_ref(), PAGE, &mut |row| {
+                taken = writer.load(row.written_at, &row.tuple);
+                if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            if let Err(full) = taken {
+                return Ok(never(store, full));
+            }
+            if !self.fits(&writer) {
+                return Ok(self.too_large(store, &writer));
+            }
+            if !goes_on() {
+                return Ok(BackfillResult::Outdated);
+            }
+            if after.is_none() {
+                break;
+            }
+        }
+        writer.pack();
+        loop {
+            let next = self.reached().revision();
+            let changes = match catch_up(state, store, (through, next), &mut writer)? {
+                Ok(changes) => changes,
+                Err(full) => return Ok(never(store, full)),
+            };
+            through = next;
+            if !goes_on() {
+                return Ok(BackfillResult::Outdated);
+            }
+            if changes <= MAX_FINAL_CHANGES {
+                break;
+            }
+        }
+        let size = writer.size();
+        let mut fed = self.lock();
+        if fed.epoch != epoch {
+            return Ok(BackfillResult::Outdated);
+        }
+        if !state.has_store(store)? {
+            self.forget(store);
+            return Ok(BackfillResult::Never);
+        }
+        if let Err(full) = catch_up(state, store, (through, self.reached().revision()), &mut writer)? {
+            return Ok(never(store, full));
+        }
+        let is_whole = writer.scope().is_all();
+        self.take_in(&mut fed, store, writer);
+        drop(fed);
+        let (relationships, bytes, took) = (size.relationships, size.bytes, begin.elapsed());
+        log_info!(%store, relationships, bytes, is_whole, ?took, "the graph in memory is filled");
+        Ok(BackfillResult::Done)
+    }
+
+    /// Whether there is room for the graph, if necessary by removing idle ones. One store gets at most three quarters
+    /// of the budget, so that something is left for others; an eighth is left for growth.
+    fn fits(&self, writer: &GraphWriter) -> bool {
+        let (budget, own) = (self.budget(), writer.size().bytes);
+        let has_room = || own + self.bytes() <= budget / 8 * 7;
+        if own > budget / 4 * 3 {
+            return false;
+        }
+        while !has_room() {
+            if !self.make_room() {
+                return false;
+            }
+            // Frees the memory before this graph takes it.
+            drop(self.take_removed());
+        }
+        true
+    }
+
+    fn too_large(&self, store: StoreId, writer: &GraphWriter) -> BackfillResult {
+        match writer.scope_without_most() {
+            Some(less) => {
+                log_info!(%store, "the graph in memory cannot hold all relations: see cache.graph");
+                BackfillResult::TooLarge(less)
+            }
+            None => {
+                log_info!(%store, "the graph in memory cannot hold any relation: see cache.graph");
+                BackfillResult::Never
+            }
+        }
+    }
+}
+
+fn never(store: StoreId, full: GraphFull) -> BackfillResult {
+    log_warn!(%store, %full, "checks read the database");
+    BackfillResult::Never
+}
+
+/// Feeds the changes after the first revision and up to the last one from the changelog, and returns their number.
+fn catch_up(
+    state: &dyn StateStore,
+    store: StoreId,
+    (after, through): (Revision, Revision),
+    writer: &mut GraphWriter,
+) -> Result<Result<usize, GraphFull>, StoreError> {
+    let (mut changes, mut taken) = (0, Ok(()));
+    state.changes(store, after, through, &mut |at, record| {
+        for update in record.updates {
+            changes += 1;
+            match update.kind {
+                UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
+                    taken = writer.put(at, &update.tuple)
+                }
+                UpdateKind::Delete => writer.delete(at, &update.tuple.key),
+            }
+            if taken.is_err() {
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(taken.map(|()| changes))
+}

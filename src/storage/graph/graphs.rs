@@ -1,0 +1,274 @@
+//! The graphs of all stores: how readers find them, and how they are kept up to date.
+//!
+//! Readers use a table that is replaced as a whole. Apply and the filling thread share a lock, which the latter holds
+//! for moments. The filling thread also drops removed graphs: freeing millions of relationships takes a while.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
+use quorate_core::graph::{Graph, GraphRevision, GraphView, GraphWriter};
+use quorate_core::model::{Revision, StoreId};
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::{log_info, log_warn};
+
+use super::view::GraphedView;
+use crate::store::{CommitObserver, CommittedChange, ReadView, StateStore, StoreChange};
+
+/// A graph that nobody has requested for this long may be removed to make room for another store's.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// The graph of a store, for readers.
+struct StoreGraph {
+    /// `None` until it is filled.
+    graph: Option<Arc<Graph>>,
+    /// Time of the last request, in seconds since `Graphs::begin`.
+    asked_at: AtomicU64,
+}
+
+/// A graph that is kept up to date.
+struct MaintainedGraph {
+    writer: GraphWriter,
+    /// Its memory use when last counted.
+    bytes: usize,
+}
+
+/// All graphs that are kept up to date.
+#[derive(Default)]
+pub(super) struct MaintainedGraphs {
+    stores: HashMap<StoreId, MaintainedGraph>,
+    /// Number of resets of all graphs. A graph whose filling began before a reset is discarded.
+    pub(super) epoch: u64,
+    /// Removed graphs, to be dropped where nobody waits.
+    gone: Vec<GraphWriter>,
+    /// Memory use of all `stores`.
+    bytes: usize,
+}
+
+/// The graphs of all stores.
+pub struct Graphs {
+    budget: usize,
+    begin: Instant,
+    reached: GraphRevision,
+    places: ArcSwap<HashMap<StoreId, Arc<StoreGraph>>>,
+    fed: Mutex<MaintainedGraphs>,
+    wanted: Mutex<VecDeque<StoreId>>,
+    /// Called when there is something to fill or to drop.
+    wake: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Graphs {
+    /// Starts without graphs, which will take at most `budget` bytes in total and follow the commits of `state`; 0 turns
+    /// them off. Nobody may write to `state` during this call. `wake` is called whenever there is something to do for
+    /// [`Graphs::fill_next`].
+    pub fn follow(state: &dyn StateStore, budget: usize, wake: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
+        let reached = GraphRevision::default();
+        reached.advance(state.applied());
+        let (places, fed, wanted) = (ArcSwap::default(), Mutex::default(), Mutex::default());
+        let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, places, fed, wanted, wake });
+        if graphs.are_on() {
+            state.observe(Arc::clone(&graphs) as _);
+        }
+        graphs
+    }
+
+    /// The state that `stored` shows of `store`, from the graph in memory as far as that holds the data.
+    pub fn in_front_of(&self, store: StoreId, stored: Arc<dyn ReadView>) -> Arc<dyn ReadView> {
+        match self.view(store, stored.revision()) {
+            Some(graph) => Arc::new(GraphedView { graph, stored }),
+            None => stored,
+        }
+    }
+
+    pub(super) fn are_on(&self) -> bool {
+        self.budget > 0
+    }
+
+    pub(super) fn budget(&self) -> usize {
+        self.budget
+    }
+
+    fn now(&self) -> u64 {
+        self.begin.elapsed().as_secs()
+    }
+
+    pub(super) fn reached(&self) -> &GraphRevision {
+        &self.reached
+    }
+
+    /// The graph of `store` at `revision`, if there is one. Requests it if nobody did before.
+    pub(super) fn view(&self, store: StoreId, revision: Revision) -> Option<GraphView> {
+        if !self.are_on() {
+            return None;
+        }
+        let places = self.places.load();
+        let Some(place) = places.get(&store) else {
+            self.want(store);
+            return None;
+        };
+        let now = self.now();
+        // Written once a second, so that readers do not contend for the cache line.
+        if place.asked_at.load(Ordering::Relaxed) != now {
+            place.asked_at.store(now, Ordering::Relaxed);
+        }
+        place.graph.as_ref()?.view(revision).ok()
+    }
+
+    /// Requests that the graph of `store` is filled.
+    pub(super) fn want(&self, store: StoreId) {
+        let mut wanted = self.wanted.lock();
+        if !wanted.contains(&store) {
+            wanted.push_back(store);
+            self.show(store, Some(None));
+        }
+        drop(wanted);
+        (self.wake)();
+    }
+
+    pub(super) fn next_wanted(&self) -> Option<StoreId> {
+        self.wanted.lock().pop_front()
+    }
+
+    /// Changes what readers find: nothing, a graph that is yet to be filled (`Some(None)`), or a graph.
+    fn show(&self, store: StoreId, found: Option<Option<Arc<Graph>>>) {
+        self.places.rcu(|places| {
+            let mut places = (**places).clone();
+            match &found {
+                None => drop(places.remove(&store)),
+                Some(graph) => {
+                    let place = StoreGraph { graph: graph.clone(), asked_at: AtomicU64::new(self.now()) };
+                    places.insert(store, Arc::new(place));
+                }
+            }
+            places
+        });
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, MaintainedGraphs> {
+        self.fed.lock()
+    }
+
+    /// Adds a graph that holds everything up to [`Graphs::reached`].
+    pub(super) fn take_in(&self, fed: &mut MaintainedGraphs, store: StoreId, mut writer: GraphWriter) {
+        writer.publish(self.reached.revision());
+        let (graph, bytes) = (writer.graph(), writer.size().bytes);
+        self.let_go(fed, store);
+        fed.stores.insert(store, MaintainedGraph { writer, bytes });
+        fed.bytes += bytes;
+        self.show(store, Some(Some(graph)));
+    }
+
+    fn let_go(&self, fed: &mut MaintainedGraphs, store: StoreId) {
+        if let Some(MaintainedGraph { writer, bytes }) = fed.stores.remove(&store) {
+            writer.end();
+            fed.bytes = fed.bytes.saturating_sub(bytes);
+            fed.gone.push(writer);
+        }
+    }
+
+    /// Takes the removed graphs, to be dropped.
+    pub(super) fn take_removed(&self) -> Vec<GraphWriter> {
+        std::mem::take(&mut self.fed.lock().gone)
+    }
+
+    /// Removes a graph that nobody has requested for `IDLE`, if there is one.
+    pub(super) fn make_room(&self) -> bool {
+        let mut fed = self.fed.lock();
+        let (places, now) = (self.places.load(), self.now());
+        let is_idle = |store: &StoreId| {
+            let asked_at = places.get(store).map_or(0, |place| place.asked_at.load(Ordering::Relaxed));
+            asked_at + IDLE.as_secs() < now
+        };
+        let idle = fed.stores.keys().copied().find(is_idle);
+        if let Some(idle) = idle {
+            self.let_go(&mut fed, idle);
+            self.show(idle, None);
+        }
+        idle.is_some()
+    }
+
+    /// The bytes that all graphs take.
+    pub(super) fn bytes(&self) -> usize {
+        self.fed.lock().bytes
+    }
+
+    /// The bytes that all graphs take, and the number of relationships in them.
+    pub fn size(&self) -> [usize; 2] {
+        let fed = self.fed.lock();
+        [fed.bytes, fed.stores.values().map(|kept| kept.writer.size().relationships).sum()]
+    }
+
+    /// Removes what readers find of a store that no longer exists.
+    pub(super) fn forget(&self, store: StoreId) {
+        self.show(store, None);
+    }
+}
+
+impl CommitObserver for Graphs {
+    fn committed(&self, changes: Vec<CommittedChange>, applied: Revision) {
+        let mut fed = self.fed.lock();
+        let mut changed: Vec<StoreId> = Vec::new();
+        for CommittedChange { store, at, change } in changes {
+            let Some(MaintainedGraph { writer, .. }) = fed.stores.get_mut(&store) else { continue };
+            if Mutant::GraphMissesEntry.is_on() && at.index().is_multiple_of(32) {
+                continue;
+            }
+            let taken = match &change {
+                StoreChange::Put(tuple) => writer.put(at, tuple),
+                StoreChange::Delete(key) => {
+                    writer.delete(at, key);
+                    Ok(())
+                }
+                StoreChange::DeleteStore => {
+                    self.let_go(&mut fed, store);
+                    self.show(store, None);
+                    // So that the graph is dropped.
+                    (self.wake)();
+                    continue;
+                }
+            };
+            if let Err(full) = taken {
+                log_warn!(%store, %full, "the graph in memory is filled again");
+                self.let_go(&mut fed, store);
+                self.want(store);
+            } else if changed.last() != Some(&store) {
+                changed.push(store);
+            }
+        }
+        for store in changed {
+            let MaintainedGraphs { stores, bytes, .. } = &mut *fed;
+            let Some(kept) = stores.get_mut(&store) else { continue };
+            kept.writer.publish(applied);
+            let before = std::mem::replace(&mut kept.bytes, kept.writer.size().bytes);
+            *bytes = (*bytes + kept.bytes).saturating_sub(before);
+            if *bytes > self.budget {
+                // A refilled graph has no names of deleted objects, and holds no more than has room.
+                log_info!(%store, "the graph in memory has exceeded its budget, and is filled again");
+                self.let_go(&mut fed, store);
+                self.want(store);
+            }
+        }
+        self.reached.advance(applied);
+    }
+
+    /// Removes all graphs.
+    fn replaced(&self, applied: Revision) {
+        let mut fed = self.fed.lock();
+        fed.epoch += 1;
+        let stores: Vec<StoreId> = fed.stores.keys().copied().collect();
+        for store in stores {
+            self.let_go(&mut fed, store);
+        }
+        // Both under one lock, as in `want`: a store in `places` that is not in `wanted` would never be filled.
+        let mut wanted = self.wanted.lock();
+        wanted.clear();
+        self.places.store(Arc::default());
+        drop(wanted);
+        self.reached.advance(applied);
+        drop(fed);
+        (self.wake)();
+    }
+}

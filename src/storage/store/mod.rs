@@ -1,0 +1,27 @@
+//! Durable storage of tuples, schemas and the changelog: key codecs and MVCC over RocksDB. It passes the same test
+//! suite as the in-memory store.
+//!
+//! Knows nothing of Raft (an index is just a [`Revision`](quorate_core::model::Revision)) and nothing of evaluation.
+
+mod checkpoint;
+mod codec;
+#[cfg(test)]
+mod conformance;
+#[cfg(any(test, feature = "testing"))]
+pub mod crash_copy;
+#[cfg(test)]
+mod fuzz;
+mod rocks;
+
+pub use checkpoint::{CheckpointInfo, CheckpointStore, FileEntry};
+pub use quorate_core::store::{
+    ChangeRecord, CommitObserver, CommittedChange, ExpiredChanges, ExpiredPage, ExpiringTuple, Footprint,
+    KeyValueVisitor, KeyValues, MemoryBatch, MemoryStore, MemoryView, MetaKey, ModelBatch, Models, Overlay, Probe,
+    ProbeHint, ReadView, RequestRecord, ScanOrder, StateBatch, StateStore, StorageTier, StoreCatalog, StoreChange,
+    StoreError, StoredModel, StoredSchema, SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of,
+};
+use quorate_core::store::{revision_bounds, writer};
+pub use rocks::{
+    Collector, Inspection, RocksBatch, RocksStore, StoreOptions, decode_tuple_key, inspect_checkpoint, tuple_key,
+    verify_checkpoint,
+};

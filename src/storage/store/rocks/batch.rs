@@ -1,0 +1,439 @@
+//! Writing: one batch of the engine, with an overlay through which the batch reads its own writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use foldhash::{HashMap, HashMapExt as _};
+use quorate_core::model::{
+    Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreRecord, TimestampMs, Tuple,
+    TupleKey, WriteRecord,
+};
+use quorate_runtime::mutants::Mutant;
+use rocksdb::WriteBatch;
+
+use super::super::revision_bounds::WriteOrder;
+use super::super::writer::WriterPermit;
+use super::super::{
+    ChangeRecord, MetaKey, ModelBatch, RequestRecord, ScanOrder, StateBatch, StorageTier, StoreChange, StoreError,
+    codec,
+};
+use super::instance::{DatabaseInstance, engine};
+use super::keys::{self, MetaRecord};
+use super::mvcc::{self, LATEST, LiveVersion};
+use super::options::Family;
+use super::shared_iterator::SharedIterator;
+use super::values::SchemaValue;
+use super::{
+    expiration_index, idempotency, key_values, openfga_models, schema_releases, store_catalog, values, write_times,
+};
+
+/// The open batch of a [`RocksStore`](super::RocksStore).
+pub struct RocksBatch<'a> {
+    generation: Arc<DatabaseInstance>,
+    batch: WriteBatch,
+    /// Keys and values of the tuples in both orders. They are sorted before they are written: the engine then finds the
+    /// place of each near that of the one before.
+    by_resource: Vec<(Vec<u8>, Vec<u8>)>,
+    by_subject: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Tuples read and written so far. Looked up, never iterated: the map's order cannot leak into the state.
+    tuples: HashMap<StoreId, HashMap<TupleKey, Option<LiveVersion>>>,
+    schemas: BTreeMap<StoreId, Revision>,
+    models: BTreeSet<(StoreId, ModelUlid)>,
+    counters: BTreeMap<StoreId, Vec<Counter>>,
+    releases: BTreeMap<StoreId, schema_releases::DatedReleases>,
+    /// Requests read and written so far; `None` if the request was removed.
+    requests: HashMap<(StoreId, IdempotencyKey), Option<RequestRecord>>,
+    /// The remembered requests among them, in order.
+    request_order: BTreeSet<(Revision, StoreId, IdempotencyKey)>,
+    /// Ledger values read and written so far, by key; `None` if the key has no value.
+    ledger: HashMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Whether tuples are indexed by expiration time.
+    expirations: bool,
+    /// The last revision whose time is unknown, if this batch begins to keep the times of writes.
+    write_times: Option<Revision>,
+    deletes_stores: bool,
+    order: WriteOrder,
+    permit: WriterPermit<'a>,
+}
+
+impl<'a> RocksBatch<'a> {
+    pub(super) fn new(generation: Arc<DatabaseInstance>, permit: WriterPermit<'a>) -> Self {
+        let order = WriteOrder::above(generation.retained());
+        let expirations = generation.indexes_expirations();
+        let (batch, tuples) = (WriteBatch::default(), HashMap::new());
+        let (schemas, counters, releases) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (requests, request_order) = (HashMap::new(), BTreeSet::new());
+        Self {
+            generation,
+            batch,
+            by_resource: Vec::new(),
+            by_subject: Vec::new(),
+            tuples,
+            schemas,
+            models: BTreeSet::new(),
+            counters,
+            releases,
+            requests,
+            request_order,
+            ledger: HashMap::new(),
+            expirations,
+            write_times: None,
+            deletes_stores: false,
+            order,
+            permit,
+        }
+    }
+
+    fn write(
+        &mut self,
+        store: StoreId,
+        at: Revision,
+        key: &TupleKey,
+        (what, time): (Option<&Qualifiers>, Option<TimestampMs>),
+    ) -> Result<(), StoreError> {
+        self.order.note(at);
+        let value = values::encode_version(what, time)?;
+        self.by_resource.push((keys::tuple_key(store, ScanOrder::ByResource, key, at), value.clone()));
+        self.by_subject.push((keys::tuple_key(store, ScanOrder::BySubject, key, at), value));
+        let tuples = self.tuples.entry(store).or_default();
+        let known = tuples.get_mut(key);
+        if self.expirations {
+            let meta = self.generation.handle(Family::Meta);
+            let entry = |(at, qualifiers): (Revision, &Qualifiers)| {
+                let version = || keys::tuple_key(store, ScanOrder::ByResource, key, at);
+                qualifiers.expires_at.map(|expires_at| expiration_index::entry(expires_at, &version()))
+            };
+            // The replaced version is known here, so its entry can be removed now, and no scan finds it later.
+            if let Some(before) = known.as_deref().and_then(Option::as_ref).and_then(|(at, it)| entry((*at, it))) {
+                self.batch.delete_cf(meta, before);
+            }
+            if let Some(entry) = what.and_then(|qualifiers| entry((at, qualifiers))) {
+                self.batch.put_cf(meta, entry, []);
+            }
+        }
+        let live = what.map(|qualifiers| (at, qualifiers.clone()));
+        match known {
+            Some(own) => *own = live,
+            None => drop(tuples.insert(key.clone(), live)),
+        }
+        Ok(())
+    }
+}
+
+/// The record that stores `key`.
+pub(super) fn meta_record(key: MetaKey) -> MetaRecord {
+    match key {
+        MetaKey::Applied => MetaRecord::Applied,
+        MetaKey::Identity => MetaRecord::Identity,
+        MetaKey::Cluster => MetaRecord::Cluster,
+        MetaKey::Floors => MetaRecord::Floors,
+        MetaKey::Settings => MetaRecord::Settings,
+        MetaKey::Stores => MetaRecord::Stores,
+        MetaKey::Shadows => MetaRecord::Shadows,
+        MetaKey::Sources => MetaRecord::Sources,
+        MetaKey::Points => MetaRecord::Points,
+        MetaKey::UnawaitedPoints => MetaRecord::UnawaitedPoints,
+    }
+}
+
+impl ModelBatch for RocksBatch<'_> {
+    fn has_model(&mut self, store: StoreId, id: ModelUlid) -> Result<bool, StoreError> {
+        Ok(self.models.contains(&(store, id)) || openfga_models::find(&self.generation, store, id)?.is_some())
+    }
+
+    fn put_model(
+        &mut self,
+        store: StoreId,
+        (at, written_at): (Revision, Revision),
+        id: ModelUlid,
+        text: &str,
+    ) -> Result<(), StoreError> {
+        self.order.note(at);
+        openfga_models::put(&self.generation, &mut self.batch, store, (at, written_at), (id, text));
+        self.schemas.insert(store, at);
+        self.models.insert((store, id));
+        Ok(())
+    }
+
+    fn put_assertions(&mut self, store: StoreId, at: Revision, id: ModelUlid, bytes: &[u8]) -> Result<(), StoreError> {
+        self.order.note(at);
+        openfga_models::put_assertions(&self.generation, &mut self.batch, store, id, bytes);
+        Ok(())
+    }
+}
+
+impl StateBatch for RocksBatch<'_> {
+    fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError> {
+        if let Some(own) = self.tuples.get(&store).and_then(|tuples| tuples.get(key)) {
+            return Ok(own.clone());
+        }
+        let found = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
+        // Most callers look a tuple up again in order to change it.
+        self.tuples.entry(store).or_default().insert(key.clone(), found.clone());
+        Ok(found)
+    }
+
+    fn ledger(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let place = key_values::place(store, key);
+        if let Some(known) = self.ledger.get(&place) {
+            return Ok(known.clone());
+        }
+        let found = key_values::get(&self.generation, &place)?;
+        self.ledger.insert(place, found.clone());
+        Ok(found)
+    }
+
+    fn fetch_ledger(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
+        let places = keys.iter().map(|key| key_values::place(store, key));
+        let mut places: Vec<Vec<u8>> = places.filter(|place| !self.ledger.contains_key(place)).collect();
+        places.sort_unstable();
+        places.dedup();
+        let found = key_values::get_all(&self.generation, &places)?;
+        self.ledger.extend(places.into_iter().zip(found));
+        Ok(())
+    }
+
+    fn put_ledger(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
+        let place = key_values::place(store, key);
+        key_values::put(&self.generation, &mut self.batch, &place, value);
+        self.ledger.insert(place, value.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
+        let known = |store, key| self.tuples.get(&store).is_some_and(|tuples| tuples.contains_key(key));
+        let wanted: Vec<_> = keys.filter(|&(store, key)| !known(store, key)).collect();
+        let Some((first, _)) = wanted.first() else { return Ok(()) };
+        // Nearly always of one store.
+        self.tuples.entry(*first).or_default().reserve(wanted.len());
+        let mut seeker = SharedIterator::new(self.generation.db(), ScanOrder::ByResource, StorageTier::Disk);
+        seeker.newest_of_all(&wanted, &mut |number, found| {
+            let (store, key) = wanted[number];
+            self.tuples.entry(store).or_default().insert(key.clone(), found);
+        })
+    }
+
+    fn schema_revision(&mut self, store: StoreId) -> Result<Option<Revision>, StoreError> {
+        match self.schemas.get(&store) {
+            Some(own) => Ok(Some(*own)),
+            None => self.generation.newest_schema(store),
+        }
+    }
+
+    fn releases(&mut self, store: StoreId) -> Result<Option<Arc<SchemaReleases>>, StoreError> {
+        let newest = match self.releases.get(&store) {
+            Some(own) => Some(own.clone()),
+            None => self.generation.newest_releases(store)?,
+        };
+        Ok(newest.map(|(_, releases)| releases))
+    }
+
+    fn counters(&mut self, store: StoreId) -> Result<Vec<Counter>, StoreError> {
+        match self.counters.get(&store) {
+            Some(own) => Ok(own.clone()),
+            None => mvcc::newest_counters(self.generation.db(), store, LATEST),
+        }
+    }
+
+    fn request(&mut self, store: StoreId, key: &IdempotencyKey) -> Result<Option<RequestRecord>, StoreError> {
+        match self.requests.get(&(store, key.clone())) {
+            Some(own) => Ok(own.clone()),
+            None => idempotency::remembered(self.generation.db(), store, key),
+        }
+    }
+
+    fn oldest_request(
+        &mut self,
+        from: Revision,
+    ) -> Result<Option<(StoreId, IdempotencyKey, RequestRecord)>, StoreError> {
+        let touched = |store: StoreId, key: &IdempotencyKey| self.requests.contains_key(&(store, key.clone()));
+        let stored = idempotency::oldest(self.generation.db(), from, touched)?;
+        let own = self.request_order.iter().find(|(at, ..)| *at >= from).cloned();
+        let Some((_, store, key)) = own.into_iter().chain(stored).min() else { return Ok(None) };
+        let missing =
+            || StoreError::Corrupt { place: "requests", what: "one that has a place in the order is gone".into() };
+        let record = self.request(store, &key)?.ok_or_else(missing)?;
+        Ok(Some((store, key, record)))
+    }
+
+    fn put_store(&mut self, store: &StoreRecord) -> Result<(), StoreError> {
+        self.order.note(store.created_at);
+        store_catalog::put(&self.generation, &mut self.batch, store);
+        Ok(())
+    }
+
+    fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError> {
+        self.order.note(at);
+        store_catalog::delete(&self.generation, &mut self.batch, at, store);
+        self.deletes_stores = true;
+        self.permit.note(store.id, at, || StoreChange::DeleteStore);
+        Ok(())
+    }
+
+    fn put_at_time(
+        &mut self,
+        store: StoreId,
+        at: Revision,
+        tuple: &Tuple,
+        time: Option<TimestampMs>,
+    ) -> Result<(), StoreError> {
+        self.write(store, at, &tuple.key, (Some(&tuple.qualifiers), time))?;
+        self.permit.note(store, at, || StoreChange::Put(tuple.clone()));
+        Ok(())
+    }
+
+    fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
+        self.write(store, at, key, (None, None))?;
+        self.permit.note(store, at, || StoreChange::Delete(key.clone()));
+        Ok(())
+    }
+
+    fn index_expirations(&mut self) -> Result<(), StoreError> {
+        if !self.expirations {
+            let record = MetaRecord::Expirations.key();
+            self.batch.put_cf(self.generation.handle(Family::Meta), record, expiration_index::FROM_THE_BEGINNING);
+            self.expirations = true;
+        }
+        Ok(())
+    }
+
+    fn keep_write_times(&mut self) -> Result<(), StoreError> {
+        if self.generation.write_times().or(self.write_times).is_none() {
+            let unknown = self.order.oldest();
+            write_times::keep(&self.generation, &mut self.batch, unknown);
+            self.write_times = Some(unknown);
+        }
+        Ok(())
+    }
+
+    fn enforce_schema(
+        &mut self,
+        store: StoreId,
+        at: Revision,
+        written_at: Revision,
+        text: &str,
+    ) -> Result<(), StoreError> {
+        self.order.note(at);
+        let value = values::encode_schema(&SchemaValue::new(at, written_at, text));
+        self.batch.put_cf(self.generation.handle(Family::Schemas), keys::version_key(store, at), value);
+        self.schemas.insert(store, at);
+        Ok(())
+    }
+
+    fn keep_schema(
+        &mut self,
+        store: StoreId,
+        at: Revision,
+        written_at: Revision,
+        text: &str,
+    ) -> Result<(), StoreError> {
+        self.order.note(at);
+        schema_releases::put_text(self.generation.db(), &mut self.batch, store, at, written_at, text);
+        Ok(())
+    }
+
+    fn put_releases(&mut self, store: StoreId, at: Revision, releases: &SchemaReleases) -> Result<(), StoreError> {
+        self.order.note(at);
+        schema_releases::put(self.generation.db(), &mut self.batch, store, at, releases)?;
+        self.releases.insert(store, (at, Arc::new(releases.clone())));
+        Ok(())
+    }
+
+    fn put_counters(&mut self, store: StoreId, at: Revision, counters: &[Counter]) -> Result<(), StoreError> {
+        self.order.note(at);
+        let family = self.generation.handle(Family::Counters);
+        self.batch.put_cf(family, keys::version_key(store, at), codec::encode_counters(counters)?);
+        self.counters.insert(store, counters.to_vec());
+        Ok(())
+    }
+
+    fn put_change(&mut self, store: StoreId, at: Revision, change: &ChangeRecord) -> Result<(), StoreError> {
+        self.order.note(at);
+        let family = self.generation.handle(Family::Changelog);
+        self.batch.put_cf(family, keys::change_key(store, at), codec::encode_change(change)?);
+        Ok(())
+    }
+
+    fn put_write_record(&mut self, store: StoreId, at: Revision, record: &WriteRecord) -> Result<(), StoreError> {
+        self.order.note(at);
+        // It has no version that would ever be counted down.
+        write_times::keep_record(&self.generation, &mut self.batch, (store, at), 1, record)
+    }
+
+    fn put_request(&mut self, store: StoreId, key: &IdempotencyKey, record: &RequestRecord) -> Result<(), StoreError> {
+        self.order.note(record.at);
+        self.forget_request(store, key)?;
+        let order = keys::request_order_key(record.at, store, key);
+        self.batch.put_cf(self.generation.handle(Family::RequestOrder), order, []);
+        let value = values::encode_request(record);
+        self.batch.put_cf(self.generation.handle(Family::Requests), keys::request_key(store, key), value);
+        self.requests.insert((store, key.clone()), Some(record.clone()));
+        self.request_order.insert((record.at, store, key.clone()));
+        Ok(())
+    }
+
+    fn forget_request(&mut self, store: StoreId, key: &IdempotencyKey) -> Result<(), StoreError> {
+        let Some(record) = self.request(store, key)? else { return Ok(()) };
+        let order = keys::request_order_key(record.at, store, key);
+        self.batch.delete_cf(self.generation.handle(Family::RequestOrder), order);
+        self.batch.delete_cf(self.generation.handle(Family::Requests), keys::request_key(store, key));
+        self.requests.insert((store, key.clone()), None);
+        self.request_order.remove(&(record.at, store, key.clone()));
+        Ok(())
+    }
+
+    fn expire_below(&mut self, oldest: Revision) {
+        self.order.expire_below(oldest);
+    }
+
+    fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> Result<(), StoreError> {
+        let (family, record) = (self.generation.handle(Family::Meta), meta_record(key).key());
+        if Mutant::IndexBeforeData.is_on() {
+            return self.generation.db().put_cf(family, record, value).map_err(engine);
+        }
+        self.batch.put_cf(family, record, value);
+        Ok(())
+    }
+
+    fn commit(mut self, applied: Revision) -> Result<(), StoreError> {
+        let retained = self.order.finish(applied);
+        for (family, mut versions) in
+            [(Family::TuplesByResource, self.by_resource), (Family::TuplesBySubject, self.by_subject)]
+        {
+            // A stable sort: of two writes to one key, the later one counts.
+            versions.sort_by(|(a, _), (b, _)| a.cmp(b));
+            let family = self.generation.handle(family);
+            for (key, value) in &versions {
+                self.batch.put_cf(family, key, value);
+            }
+        }
+        let meta = self.generation.handle(Family::Meta);
+        self.batch.put_cf(meta, MetaRecord::AppliedRevision.key(), values::encode_revision(applied));
+        if retained.oldest != self.generation.retained().oldest {
+            self.batch.put_cf(meta, MetaRecord::OldestRevision.key(), values::encode_revision(retained.oldest));
+        }
+        for (store, at) in &self.schemas {
+            self.generation.note_schema(*store, *at);
+        }
+        for (store, newest) in &self.releases {
+            self.generation.note_releases(*store, newest.clone());
+        }
+        if Mutant::IndexBeforeData.is_on() {
+            self.generation.db().write_without_wal(self.batch).map_err(engine)?;
+        } else {
+            self.generation.db().write(self.batch).map_err(engine)?;
+        }
+        if self.expirations {
+            self.generation.index_expirations();
+        }
+        if let Some(unknown) = self.write_times {
+            self.generation.keep_write_times(unknown);
+        }
+        if self.deletes_stores {
+            self.generation.stores().forget();
+        }
+        self.generation.publish(retained);
+        self.permit.committed(applied);
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Replacing the whole state by a received checkpoint.
+//!
+//! The files become a new generation beside the live one; one rename of the pointer makes it live. A crash before that
+//! leaves the old state, a crash after it the new one, never a mix: see [`InstallStep`] for the steps.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_runtime::log_info;
+use quorate_runtime::mutants::Mutant;
+
+use super::super::StoreError;
+use super::data_folder::GenerationId;
+use super::instance::{DatabaseInstance, engine};
+use super::options::Family;
+use super::{RocksStore, data_folder};
+
+/// The steps of an install, in order. Tests stop at each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InstallStep {
+    /// The new generation's folder exists.
+    FolderMade,
+    /// The folder holds every file, durably.
+    FilesCopied,
+    /// The folder was opened, and is a database of this format.
+    Opened,
+    /// The pointer's next content is written beside it.
+    PointerWritten,
+    /// The pointer names the new generation: from here on a restart sees the new state.
+    PointerSwapped,
+    /// This process reads and writes the new generation.
+    HandleSwapped,
+}
+
+impl RocksStore {
+    /// Replaces the state by a checkpoint. After an error the node must stop: the pointer may have moved already.
+    pub(super) fn replace_by(&self, checkpoint: &Path) -> Result<(), StoreError> {
+        let permit = self.writer.take();
+        let next = self.next_generation()?;
+        let installed = self.install_steps(checkpoint, next, &mut |_| Ok(()));
+        if installed.is_err() && self.folder.current()? != Some(next) {
+            data_folder::remove_folder(&self.folder.generation(next))?;
+        }
+        installed?;
+        permit.replaced(self.generation().applied());
+        Ok(())
+    }
+
+    fn next_generation(&self) -> Result<GenerationId, StoreError> {
+        // Above all generations that have a folder, not only above the live one: views may still read others.
+        let newest = self.folder.generations()?.last().copied();
+        Ok(newest.max(Some(self.generation().id())).map_or(GenerationId::FIRST, GenerationId::next))
+    }
+
+    /// Runs the install. Calls `reached` at each step; its error ends the install there, as a crash would.
+    pub(super) fn install_steps(
+        &self,
+        checkpoint: &Path,
+        next: GenerationId,
+        reached: &mut dyn FnMut(InstallStep) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let target = self.folder.generation(next);
+        fs::create_dir(&target).map_err(data_folder::failed("create", &target))?;
+        reached(InstallStep::FolderMade)?;
+
+        for name in data_folder::names(checkpoint)? {
+            take_file(&checkpoint.join(&name), &target.join(&name))?;
+        }
+        data_folder::sync_folder(&target)?;
+        self.folder.sync()?;
+        reached(InstallStep::FilesCopied)?;
+
+        let old = self.generation();
+        let new = DatabaseInstance::open(&self.folder, next, &self.options, &self.cache)?;
+        if new.applied() < old.applied() {
+            let what = format!("it is at revision {}, below the applied {}", new.applied(), old.applied());
+            return Err(StoreError::Corrupt { place: "checkpoint", what });
+        }
+        if Mutant::SnapshotWithoutKeys.is_on() {
+            for family in [Family::Requests, Family::RequestOrder] {
+                new.db().delete_range_cf(new.handle(family), [0; 16], [u8::MAX; 16]).map_err(engine)?;
+            }
+        }
+        reached(InstallStep::Opened)?;
+
+        self.folder.write_pointer(next)?;
+        reached(InstallStep::PointerWritten)?;
+        self.folder.swap_pointer()?;
+        reached(InstallStep::PointerSwapped)?;
+
+        log_info!(revision = %new.applied(), "installed a snapshot");
+        *self.live.write() = Arc::new(new);
+        old.retire();
+        reached(InstallStep::HandleSwapped)
+    }
+}
+
+/// Links or copies a file. Table files never change once written, so a hard link is enough; a database appends to its
+/// other files.
+fn take_file(from: &Path, to: &Path) -> Result<(), StoreError> {
+    let immutable = from.extension().is_some_and(|extension| extension == "sst");
+    if immutable && fs::hard_link(from, to).is_ok() {
+        return data_folder::sync_file(to);
+    }
+    // Linking fails across file systems, and on those without links.
+    fs::copy(from, to).map_err(data_folder::failed("copy to", to))?;
+    data_folder::sync_file(to)
+}

@@ -1,0 +1,106 @@
+//! Ledgers on disk. They share the column family of remembered requests, whose bloom filter suits both: most keys
+//! looked up there are new, and the filter saves the read.
+//!
+//! ```text
+//! ff ff ff ff | store | key      the value, encoded by its owner
+//! ```
+//!
+//! No store has the highest number, so no request's key begins with it. Only a cluster at the feature level that
+//! introduces sources has ledger entries. A column family of their own would keep earlier versions from opening the
+//! database, whatever the level.
+
+use quorate_core::model::StoreId;
+use rocksdb::{ReadOptions, WriteBatch};
+
+use super::super::{KeyValueVisitor, StoreError};
+use super::instance::{DatabaseInstance, engine};
+use super::options::Family;
+
+const IN_FRONT: [u8; 4] = [u8::MAX; 4];
+const FAMILY: Family = Family::Requests;
+
+/// The on-disk key for `key` of `store`.
+pub(super) fn place(store: StoreId, key: &[u8]) -> Vec<u8> {
+    let mut place = Vec::with_capacity(IN_FRONT.len() + 4 + key.len());
+    place.extend_from_slice(&IN_FRONT);
+    place.extend_from_slice(&store.get().to_be_bytes());
+    place.extend_from_slice(key);
+    place
+}
+
+/// Whether a key among the requests belongs to a ledger.
+pub(super) fn is_entry(key: &[u8]) -> bool {
+    key.starts_with(&IN_FRONT)
+}
+
+/// The value at `place`.
+pub(super) fn get(generation: &DatabaseInstance, place: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    generation.db().get_cf(generation.handle(FAMILY), place).map_err(engine)
+}
+
+/// The value at each of `places`, which must be sorted.
+pub(super) fn get_all(generation: &DatabaseInstance, places: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+    let found = generation.db().batched_multi_get_cf(generation.handle(FAMILY), places, true);
+    found.into_iter().map(|value| Ok(value.map_err(engine)?.map(|value| value.to_vec()))).collect()
+}
+
+/// See [`Ledger::kept`](crate::store::KeyValues::kept).
+pub(super) fn visit(
+    generation: &DatabaseInstance,
+    store: StoreId,
+    (from, until): (&[u8], &[u8]),
+    visit: KeyValueVisitor<'_>,
+) -> Result<(), StoreError> {
+    let from = place(store, from);
+    let in_front = place(store, &[]).len();
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    options.set_iterate_upper_bound(place(store, until));
+    let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(FAMILY), options);
+    iterator.seek(from);
+    while let Some((key, value)) = iterator.item() {
+        if visit(&key[in_front..], value).is_break() {
+            return Ok(());
+        }
+        iterator.next();
+    }
+    iterator.status().map_err(engine)
+}
+
+/// Stores `value` at `place`, or deletes the entry if `value` is `None`.
+pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, place: &[u8], value: Option<&[u8]>) {
+    let family = generation.handle(FAMILY);
+    match value {
+        Some(value) => batch.put_cf(family, place, value),
+        None => batch.delete_cf(family, place),
+    }
+}
+
+/// Removes all ledger entries of a deleted store. Writes nothing below the feature level that introduces ledgers.
+pub(super) fn remove_data(
+    generation: &DatabaseInstance,
+    batch: &mut WriteBatch,
+    store: StoreId,
+) -> Result<(), StoreError> {
+    let mut any = false;
+    visit(generation, store, (&[], &[u8::MAX; 16]), &mut |_, _| {
+        any = true;
+        std::ops::ControlFlow::Break(())
+    })?;
+    if any {
+        batch.delete_range_cf(generation.handle(FAMILY), place(store, &[]), place(store, &[u8::MAX; 16]));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_are_as_documented() {
+        let place = place(StoreId::new(7), b"sx");
+        assert_eq!(place, b"\xff\xff\xff\xff\0\0\0\x07sx");
+        assert!(is_entry(&place) && !is_entry(b"\xff\xff\xff\xfe\0\0\0\x07sx"));
+    }
+}

@@ -1,0 +1,146 @@
+//! Reading many tuples with one iterator: opening one costs about as much as reading with it.
+//!
+//! The iterator is bounded only by a group of keys, so many deletions behind the requested tuples could delay it. It
+//! stops after a few of them, and another one, which is bounded, does the rest of the read.
+
+use quorate_core::model::{Revision, StoreId, TupleKey};
+
+use super::super::{ScanOrder, StorageTier, StoreError};
+use super::instance::Database;
+use super::keys::{self, Prefix};
+use super::mvcc::{self, LATEST, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
+
+/// The maximum number of consecutive deletions that the iterator skips.
+const MAX_SKIPPED_DELETIONS: u64 = 32;
+
+/// Tuples that are looked up together, from which on they may lie side by side.
+const MIN_BATCH: usize = 32;
+/// Searches by which it shows whether they do.
+const TRIAL_SEEKS: usize = 4;
+/// The tuples that one search must serve. It uses no filter, so it costs several times as much as one that does.
+const MIN_TUPLES_PER_SEEK: usize = 8;
+
+/// Looks tuples up, one after the other, and walks over groups of them.
+pub(super) struct SharedIterator<'a> {
+    db: &'a Database,
+    order: ScanOrder,
+    reach: StorageTier,
+    iterator: RawIterator<'a>,
+}
+
+impl<'a> SharedIterator<'a> {
+    pub(super) fn new(db: &'a Database, order: ScanOrder, reach: StorageTier) -> Self {
+        Self {
+            db,
+            order,
+            reach,
+            iterator: mvcc::iterate_tuples(db, order, SeekRange::OneGroup, MAX_SKIPPED_DELETIONS, reach),
+        }
+    }
+
+    /// The order of the keys that it reads.
+    pub(super) fn order(&self) -> ScanOrder {
+        self.order
+    }
+
+    /// The newest version of `key` at or below `revision`.
+    pub(super) fn newest(
+        &mut self,
+        store: StoreId,
+        key: &TupleKey,
+        revision: Revision,
+    ) -> Result<Option<LiveVersion>, StoreError> {
+        let newest = keys::tuple_key(store, self.order, key, revision);
+        self.iterator.seek(&newest);
+        self.found(&self.iterator, &newest, (store, key, revision))
+    }
+
+    /// Calls `visit` with the newest version of each of `wanted`, and its position there. Seeks in key order. If a seek
+    /// finds nothing between two tuples of a group, it serves both: many new tuples of one resource cost little more
+    /// than one.
+    pub(super) fn newest_of_all(
+        &mut self,
+        wanted: &[(StoreId, &TupleKey)],
+        visit: &mut dyn FnMut(usize, Option<LiveVersion>),
+    ) -> Result<(), StoreError> {
+        let place = |(number, &(store, key))| (keys::tuple_key(store, self.order, key, LATEST), number);
+        let mut places: Vec<(Vec<u8>, usize)> = wanted.iter().enumerate().map(place).collect();
+        places.sort_unstable();
+        let done = if places.len() < MIN_BATCH { 0 } else { self.side_by_side(&places, wanted, visit)? };
+        let mut sought: Option<&[u8]> = None;
+        for (place, number) in &places[done..] {
+            let same_group = sought.is_some_and(|sought| keys::group(sought) == keys::group(place));
+            if !same_group || !is_behind(&self.iterator, place) {
+                self.iterator.seek(place);
+                sought = Some(place);
+            }
+            let (store, key) = wanted[*number];
+            visit(*number, self.found(&self.iterator, place, (store, key, LATEST))?);
+        }
+        Ok(())
+    }
+
+    /// Looks up tuples as long as most of them lie side by side between two stored ones, as those of an import do: one
+    /// search serves all of these, whatever their groups. Returns how many it has looked up.
+    fn side_by_side(
+        &self,
+        places: &[(Vec<u8>, usize)],
+        wanted: &[(StoreId, &TupleKey)],
+        visit: &mut dyn FnMut(usize, Option<LiveVersion>),
+    ) -> Result<usize, StoreError> {
+        let mut iterator = mvcc::iterate_tuples(self.db, self.order, SeekRange::Any, MAX_SKIPPED_DELETIONS, self.reach);
+        let mut searches = 0;
+        for (done, (place, number)) in places.iter().enumerate() {
+            if searches == 0 || !is_behind(&iterator, place) {
+                if searches >= TRIAL_SEEKS && done < searches * MIN_TUPLES_PER_SEEK {
+                    return Ok(done);
+                }
+                iterator.seek(place);
+                searches += 1;
+            }
+            let (store, key) = wanted[*number];
+            visit(*number, self.found(&iterator, place, (store, key, LATEST))?);
+        }
+        Ok(places.len())
+    }
+
+    /// Visits the tuples of one group from `from` on, as [`mvcc::pass`] does.
+    pub(super) fn pass(
+        &mut self,
+        from: &[u8],
+        revision: Revision,
+        within: &Prefix,
+        rows: usize,
+        visit: &mut Visit<'_>,
+    ) -> Result<ScanEnd, StoreError> {
+        self.iterator.seek(from);
+        mvcc::pass(&mut self.iterator, self.order, revision, within, rows, visit)
+    }
+
+    /// Reads the tuple's version from `iterator`, which is at the first key from `newest` on.
+    fn found(
+        &self,
+        iterator: &RawIterator<'_>,
+        newest: &[u8],
+        (store, key, revision): (StoreId, &TupleKey, Revision),
+    ) -> Result<Option<LiveVersion>, StoreError> {
+        let (tuple, _) = keys::split_version(self.order, newest)?;
+        match iterator.item() {
+            Some((found, value)) => match keys::split_version(self.order, found)? {
+                (of, at) if of == tuple => mvcc::live(self.order, at, value),
+                (..) => Ok(None),
+            },
+            None if iterator.status().is_ok() => Ok(None),
+            // The iterator stopped. A bounded one gets further, or reports the same error.
+            None => mvcc::newest(self.db, store, key, revision, self.reach),
+        }
+    }
+}
+
+/// Whether `iterator`, after a search for an earlier key, is at the first key from `place` on, or has no more keys.
+fn is_behind(iterator: &RawIterator<'_>, place: &[u8]) -> bool {
+    match iterator.key() {
+        Some(found) => found >= place,
+        None => iterator.status().is_ok(),
+    }
+}

@@ -1,0 +1,364 @@
+//! The directory of stores: a few keys for each store, among the single records. They are read on request;
+//! a cache has those that are requested repeatedly.
+//!
+//! ```text
+//! 40 | store       format = 1 | format of its schemas | id, 16 bytes | index of its creation u64 | name
+//!                  format = 2 | the same up to the index | length of the name u8 | name | label     if it has a label
+//! 41 | id          store
+//! 42 | name        store
+//! 43 | store       of one that is deleted and has data left: the index of the deletion
+//! ```
+//!
+//! Only a cluster at the feature level that introduces stores has such keys. The default store has none.
+//!
+//! # When the data of a deleted store is removed
+//!
+//! Like all history: when no revision below the deletion is readable any more, and nobody reads one. From then on
+//! nothing can read the store, not even apply, so each node may remove the data at its own time. The data is one range
+//! in each column family, and one batch removes it, whatever its size; compaction reclaims the space. Entries of the
+//! expiration index lose their meaning by this, and keys of requests are forgotten like all others.
+
+use foldhash::{HashMap, HashSet};
+use parking_lot::RwLock;
+use quorate_core::model::{Language, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid};
+use rocksdb::{ReadOptions, WriteBatch};
+
+use super::super::StoreError;
+use super::instance::{DatabaseInstance, engine};
+use super::keys::Prefix;
+use super::options::Family;
+use super::{key_values, openfga_models, schema_releases, values};
+
+const BY_NUMBER: u8 = 0x40;
+const BY_ID: u8 = 0x41;
+const BY_NAME: u8 = 0x42;
+const DELETED: u8 = 0x43;
+const FORMAT: u8 = 1;
+const LABELLED: u8 = 2;
+/// The column families with a store's data. Its remembered requests are forgotten like all others.
+const DATA: [Family; 5] =
+    [Family::TuplesByResource, Family::TuplesBySubject, Family::Schemas, Family::Counters, Family::Changelog];
+
+fn corrupt(what: impl Into<String>) -> StoreError {
+    StoreError::Corrupt { place: "stores", what: what.into() }
+}
+
+fn key(kind: u8, rest: &[u8]) -> Vec<u8> {
+    [&[kind], rest].concat()
+}
+
+fn numbered(kind: u8, store: StoreId) -> Vec<u8> {
+    key(kind, &store.get().to_be_bytes())
+}
+
+fn encode(store: &StoreRecord) -> Vec<u8> {
+    let StoreRecord { id: _, ulid, name, label, language, created_at } = store;
+    let (format, name) = (if label.is_empty() { FORMAT } else { LABELLED }, name.as_str().as_bytes());
+    let head = [format, values::schema_format(*language)];
+    let mut bytes = [&head[..], &ulid.to_bytes(), &created_at.index().to_be_bytes()].concat();
+    if !label.is_empty() {
+        bytes.push(u8::try_from(name.len()).expect("names of stores are short"));
+    }
+    bytes.extend_from_slice(name);
+    bytes.extend_from_slice(label.as_bytes());
+    bytes
+}
+
+fn decode(id: StoreId, value: &[u8]) -> Result<StoreRecord, StoreError> {
+    let parse = || {
+        let ([format, language], rest) = value.split_first_chunk::<2>()?;
+        let (ulid, rest) = rest.split_first_chunk::<16>()?;
+        let (index, rest) = rest.split_first_chunk::<8>()?;
+        let language = Language::ALL.into_iter().find(|it| values::schema_format(*it) == *language)?;
+        let (name, label) = match *format {
+            FORMAT => (rest, &[][..]),
+            LABELLED => {
+                let (length, rest) = rest.split_first()?;
+                rest.split_at_checked(usize::from(*length)).filter(|(_, label)| !label.is_empty())?
+            }
+            _ => return None,
+        };
+        let name = StoreName::kept(std::str::from_utf8(name).ok()?).ok()?;
+        let label = std::str::from_utf8(label).ok()?.to_owned();
+        let (ulid, created_at) = (StoreUlid::from_bytes(*ulid), Revision::new(u64::from_be_bytes(*index)));
+        Some(StoreRecord { id, ulid, name, label, language, created_at })
+    };
+    parse().ok_or_else(|| corrupt(format!("a record of {} bytes that is none of a store", value.len())))
+}
+
+fn decode_number(bytes: &[u8]) -> Result<StoreId, StoreError> {
+    let number = bytes.try_into().map_err(|_| corrupt(format!("a number of {} bytes", bytes.len())))?;
+    Ok(StoreId::new(u32::from_be_bytes(number)))
+}
+
+/// Validates a single record, if it is a record of the directory.
+pub(super) fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    match key.split_first() {
+        Some((&BY_NUMBER, number)) if !number.is_empty() => decode(decode_number(number)?, value).map(drop),
+        Some((&(BY_ID | BY_NAME), _)) => decode_number(value).map(drop),
+        Some((&DELETED, number)) => decode_number(number).and(values::decode_revision(value)).map(drop),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn get(generation: &DatabaseInstance, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    generation.db().get_cf(generation.handle(Family::Meta), key).map_err(engine)
+}
+
+/// Whether a store with this number exists. The default store always exists.
+pub(super) fn has(generation: &DatabaseInstance, store: StoreId) -> Result<bool, StoreError> {
+    let is_known = store == StoreId::DEFAULT || generation.stores().has(store);
+    Ok(is_known || get(generation, &numbered(BY_NUMBER, store))?.is_some())
+}
+
+/// The store with this number.
+pub(super) fn numbered_store(generation: &DatabaseInstance, store: StoreId) -> Result<Option<StoreRecord>, StoreError> {
+    get(generation, &numbered(BY_NUMBER, store))?.map(|value| decode(store, &value)).transpose()
+}
+
+/// The store with this name or id.
+pub(super) fn find(generation: &DatabaseInstance, called: &StoreRef) -> Result<Option<StoreRecord>, StoreError> {
+    generation.stores().find(called, || read(generation, called))
+}
+
+fn read(generation: &DatabaseInstance, called: &StoreRef) -> Result<Option<StoreRecord>, StoreError> {
+    let place = match called {
+        StoreRef::Ulid(ulid) => key(BY_ID, &ulid.to_bytes()),
+        StoreRef::Name(name) => key(BY_NAME, name.as_str().as_bytes()),
+    };
+    // The record and its name may be deleted between the two reads.
+    let Some(number) = get(generation, &place)? else { return Ok(None) };
+    numbered_store(generation, decode_number(&number)?)
+}
+
+/// Lists stores, sorted by name.
+pub(super) fn list(
+    generation: &DatabaseInstance,
+    after: Option<&StoreName>,
+    most: usize,
+) -> Result<Vec<StoreRecord>, StoreError> {
+    list_by(generation, BY_NAME, after.map(|name| name.as_str().as_bytes()), most)
+}
+
+/// Lists stores, sorted by id.
+pub(super) fn list_by_id(
+    generation: &DatabaseInstance,
+    after: Option<StoreUlid>,
+    most: usize,
+) -> Result<Vec<StoreRecord>, StoreError> {
+    let after = after.map(StoreUlid::to_bytes);
+    list_by(generation, BY_ID, after.as_ref().map(<[u8; 16]>::as_slice), most)
+}
+
+fn list_by(
+    generation: &DatabaseInstance,
+    kind: u8,
+    after: Option<&[u8]>,
+    most: usize,
+) -> Result<Vec<StoreRecord>, StoreError> {
+    let mut options = ReadOptions::default();
+    options.set_iterate_upper_bound([kind + 1]);
+    // One snapshot for names and records.
+    let snapshot = generation.db().snapshot();
+    let mut iterator = snapshot.raw_iterator_cf_opt(generation.handle(Family::Meta), options);
+    // No name has a NUL byte, and all ids have the same length, so this is the next possible key after `after`.
+    iterator.seek(after.map_or_else(|| vec![kind], |after| key(kind, &[after, &[0]].concat())));
+    let mut found = Vec::new();
+    while found.len() < most
+        && let Some(number) = iterator.value()
+    {
+        let store = decode_number(number)?;
+        let value = snapshot.get_cf(generation.handle(Family::Meta), numbered(BY_NUMBER, store)).map_err(engine)?;
+        found.push(decode(store, &value.ok_or_else(|| corrupt(format!("store {store} has a name and no record")))?)?);
+        iterator.next();
+    }
+    iterator.status().map_err(engine)?;
+    Ok(found)
+}
+
+/// Adds a store.
+pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, store: &StoreRecord) {
+    let (meta, number) = (generation.handle(Family::Meta), store.id.get().to_be_bytes());
+    batch.put_cf(meta, numbered(BY_NUMBER, store.id), encode(store));
+    batch.put_cf(meta, key(BY_ID, &store.ulid.to_bytes()), number);
+    batch.put_cf(meta, key(BY_NAME, store.name.as_str().as_bytes()), number);
+}
+
+/// Deletes a store at `at`, and records that its data is still there.
+pub(super) fn delete(generation: &DatabaseInstance, batch: &mut WriteBatch, at: Revision, store: &StoreRecord) {
+    let meta = generation.handle(Family::Meta);
+    batch.delete_cf(meta, numbered(BY_NUMBER, store.id));
+    batch.delete_cf(meta, key(BY_ID, &store.ulid.to_bytes()));
+    batch.delete_cf(meta, key(BY_NAME, store.name.as_str().as_bytes()));
+    batch.put_cf(meta, numbered(DELETED, store.id), values::encode_revision(at));
+}
+
+/// Whether a store is deleted, but its data is not yet removed.
+pub(super) fn is_deleted(generation: &DatabaseInstance, store: StoreId) -> Result<bool, StoreError> {
+    Ok(store != StoreId::DEFAULT && get(generation, &numbered(DELETED, store))?.is_some())
+}
+
+/// A store that was deleted at or below `limit`, and whose data is not yet removed.
+pub(super) fn first_deleted(generation: &DatabaseInstance, limit: Revision) -> Result<Option<StoreId>, StoreError> {
+    let mut options = ReadOptions::default();
+    options.set_iterate_upper_bound([DELETED + 1]);
+    let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(Family::Meta), options);
+    iterator.seek([DELETED]);
+    while let Some((key, value)) = iterator.item() {
+        if values::decode_revision(value)? <= limit {
+            return decode_number(&key[1..]).map(Some);
+        }
+        iterator.next();
+    }
+    iterator.status().map_err(engine).map(|()| None)
+}
+
+/// Removes the data of a deleted store.
+pub(super) fn remove_data(generation: &DatabaseInstance, store: StoreId) -> Result<(), StoreError> {
+    let from = Prefix::new(store);
+    let end = from.end().ok_or_else(|| corrupt(format!("store {store} has the last of all numbers")))?;
+    let mut batch = WriteBatch::default();
+    for family in DATA {
+        batch.delete_range_cf(generation.handle(family), from.bytes(), end.as_slice());
+    }
+    // Below the feature level that introduces releases, nothing is written about them.
+    if generation.has_releases() {
+        schema_releases::remove_data(generation.db(), &mut batch, store);
+    }
+    key_values::remove_data(generation, &mut batch, store)?;
+    openfga_models::remove_data(generation, &mut batch, store);
+    batch.delete_cf(generation.handle(Family::Meta), numbered(DELETED, store));
+    generation.db().write(batch).map_err(engine)
+}
+
+// A cache of stores: each request that names a store looks it up, and should not have to read the database for that.
+//
+// The cache holds only existing stores, and each deletion clears it. So it never returns a store that is deleted in
+// the published state.
+
+/// The maximum number of cached lookups: more than are ever in use at the same time.
+const MAX_CACHED: usize = 4096;
+
+/// The cache of stores; see the module's documentation.
+#[derive(Default)]
+pub(super) struct StoreCache(RwLock<CachedStores>);
+
+#[derive(Default)]
+struct CachedStores {
+    called: HashMap<StoreRef, StoreRecord>,
+    numbers: HashSet<StoreId>,
+    /// The number of deletions so far. Results read before a deletion must not be cached after it.
+    deletions: u64,
+}
+
+impl StoreCache {
+    /// Returns the store `called`, from the cache or else from `find`, whose result is cached.
+    pub(super) fn find(
+        &self,
+        called: &StoreRef,
+        find: impl FnOnce() -> Result<Option<StoreRecord>, StoreError>,
+    ) -> Result<Option<StoreRecord>, StoreError> {
+        let deletions = {
+            let known = self.0.read();
+            if let Some(found) = known.called.get(called) {
+                return Ok(Some(found.clone()));
+            }
+            known.deletions
+        };
+        let found = find()?;
+        if let Some(store) = &found {
+            self.keep(called, store, deletions);
+        }
+        Ok(found)
+    }
+
+    /// Whether the store with this number is cached, and so exists.
+    pub(super) fn has(&self, store: StoreId) -> bool {
+        self.0.read().numbers.contains(&store)
+    }
+
+    /// Clears the cache after the deletion of a store. Must be called after the write, but before it is published.
+    pub(super) fn forget(&self) {
+        let mut known = self.0.write();
+        *known = CachedStores { deletions: known.deletions + 1, ..CachedStores::default() };
+    }
+
+    fn keep(&self, called: &StoreRef, store: &StoreRecord, deletions: u64) {
+        let mut known = self.0.write();
+        if known.deletions != deletions {
+            return;
+        }
+        if known.called.len() >= MAX_CACHED {
+            *known = CachedStores { deletions, ..CachedStores::default() };
+        }
+        known.called.insert(called.clone(), store.clone());
+        known.numbers.insert(store.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{StoreUlid, TimestampMs};
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_are_as_documented() {
+        let store = StoreRecord {
+            id: StoreId::new(7),
+            ulid: StoreUlid::new(TimestampMs(1), 2),
+            name: StoreName::new("acme").unwrap(),
+            label: String::new(),
+            language: Language::Spicedb,
+            created_at: Revision::new(5),
+        };
+        let bytes = encode(&store);
+        let expected = b"\x01\x01\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x05acme";
+        assert_eq!(bytes, expected);
+        assert_eq!(decode(store.id, &bytes).unwrap(), store);
+        assert_eq!(numbered(BY_NUMBER, store.id), [0x40, 0, 0, 0, 7]);
+        for cut in 0..27 {
+            assert!(decode(store.id, &bytes[..cut]).is_err(), "cut at {cut}");
+        }
+        let labelled = StoreRecord { label: "Ac me".into(), language: Language::Openfga, ..store.clone() };
+        let whole = [b"\x02\x02", &expected[2..26], b"\x04acmeAc me"].concat();
+        assert_eq!((encode(&labelled), decode(store.id, &whole).unwrap()), (whole, labelled));
+        for (at, byte) in [(0, 3), (1, 9)] {
+            let mut other = bytes.clone();
+            other[at] = byte;
+            assert!(decode(store.id, &other).is_err(), "of another format");
+        }
+        assert!(check(&numbered(BY_NUMBER, store.id), &bytes).is_ok() && check(&[BY_NAME, b'a'], b"abc").is_err());
+    }
+
+    #[test]
+    fn what_was_read_before_a_deletion_is_not_kept_after_it() {
+        let (known, store) = (StoreCache::default(), StoreRecord { id: StoreId::new(7), ..StoreRecord::of_default() });
+        let called = StoreRef::Ulid(StoreUlid::DEFAULT);
+        let unread = || -> Result<Option<StoreRecord>, StoreError> { panic!("it is known") };
+        assert_eq!(known.find(&called, || Ok(None)).expect("read"), None);
+        assert!(!known.has(store.id), "what is not there may come");
+        assert_eq!(known.find(&called, || Ok(Some(store.clone()))).expect("read").as_ref(), Some(&store));
+        assert_eq!(known.find(&called, unread).expect("known").as_ref(), Some(&store));
+        assert!(known.has(store.id));
+        known.forget();
+        assert!(!known.has(store.id));
+        let late = || {
+            known.forget();
+            Ok(Some(store.clone()))
+        };
+        assert!(known.find(&called, late).expect("read").is_some());
+        assert!(!known.has(store.id), "it was deleted while it was read");
+    }
+
+    #[test]
+    fn it_is_bounded() {
+        let known = StoreCache::default();
+        for number in 1..=MAX_CACHED + 1 {
+            let id = StoreId::new(u32::try_from(number).expect("few"));
+            let called = StoreRef::Ulid(StoreUlid::from_bytes((number as u128).to_be_bytes()));
+            known.find(&called, || Ok(Some(StoreRecord { id, ..StoreRecord::of_default() }))).expect("read");
+        }
+        assert_eq!(known.0.read().called.len(), 1);
+    }
+}

@@ -1,0 +1,201 @@
+//! Public keys, from a JSON Web Key Set or from PEM.
+
+use std::fmt;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_core::text_encoding;
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::Value;
+
+/// The most keys in a file; a token without a key id is tried with each.
+const MOST: usize = 100;
+/// The most bytes in a file of public keys.
+const FILE_BYTES: u64 = 1 << 20;
+
+/// Keys that tokens may be signed with.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Keys {
+    pub(crate) keys: Vec<Key>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Key {
+    /// `kid`.
+    pub(crate) id: Option<String>,
+    /// `alg`: the only algorithm that it may be used with.
+    pub(crate) algorithm: Option<String>,
+    pub(crate) material: Material,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Material {
+    /// Modulus and exponent.
+    Rsa {
+        n: Vec<u8>,
+        e: Vec<u8>,
+    },
+    /// A point, uncompressed.
+    P256(Vec<u8>),
+    /// A point, uncompressed.
+    P384(Vec<u8>),
+    Ed25519(Vec<u8>),
+}
+
+/// Why keys cannot be read from a file.
+#[derive(Debug, thiserror::Error)]
+pub enum KeysError {
+    /// The file cannot be read.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    /// The content is not a valid set of keys.
+    #[error("{0}")]
+    Form(String),
+}
+
+impl Keys {
+    /// Reads a file in either format.
+    pub fn read_file(path: &Path) -> Result<Self, KeysError> {
+        if std::fs::metadata(path)?.len() > FILE_BYTES {
+            return Err(KeysError::Form(format!("the file is longer than {FILE_BYTES} bytes")));
+        }
+        Self::read(&text_encoding::bytes_from_file(path)?)
+    }
+
+    /// Reads keys in either format.
+    pub fn read(text: &[u8]) -> Result<Self, KeysError> {
+        let form = |message: &str| KeysError::Form(message.to_owned());
+        let keys = if text.trim_ascii_start().first() == Some(&b'{') {
+            of_jwks(text)?
+        } else {
+            let blocks = SubjectPublicKeyInfoDer::pem_slice_iter(text);
+            let read = |block: Result<SubjectPublicKeyInfoDer<'static>, _>| {
+                let block = block.map_err(|_| form("this is neither PEM nor a JSON Web Key Set"))?;
+                of_der(&block).ok_or_else(|| form("a key is neither RSA, P-256, P-384 nor Ed25519"))
+            };
+            blocks.map(read).collect::<Result<Vec<_>, _>>()?
+        };
+        match keys.len() {
+            0 => Err(form(none_in(text))),
+            found if found > MOST => Err(KeysError::Form(format!("{found} keys are more than the limit of {MOST}"))),
+            _ => Ok(Self { keys }),
+        }
+    }
+
+    /// Whether one of them may have signed a token that names this key.
+    pub(crate) fn may_have(&self, id: Option<&str>) -> bool {
+        self.keys.iter().any(|key| key.is_meant_by(id))
+    }
+}
+
+impl Key {
+    /// Whether a token with this `kid` means it. A key without an id matches every token, and the reverse.
+    pub(crate) fn is_meant_by(&self, id: Option<&str>) -> bool {
+        id.is_none_or(|id| self.id.as_ref().is_none_or(|own| own == id))
+    }
+}
+
+/// Why a file has no keys.
+fn none_in(text: &[u8]) -> &'static str {
+    let has = |label: &str| text.windows(label.len()).any(|part| part == label.as_bytes());
+    if has("-----BEGIN CERTIFICATE-----") {
+        "this is a certificate; `openssl x509 -pubkey -noout -in FILE` prints its public key"
+    } else if has("PRIVATE KEY-----") {
+        "this is a private key, which only the signer needs; `openssl pkey -pubout -in FILE` prints the public one"
+    } else if has("-----BEGIN RSA PUBLIC KEY-----") {
+        "this key has the format PKCS #1; `openssl rsa -RSAPublicKey_in -pubout -in FILE` converts it"
+    } else {
+        "there is no public key of a kind that tokens are signed with (RSA, P-256, P-384, Ed25519)"
+    }
+}
+
+/// The keys of a set that can verify signatures. Other keys are ignored.
+fn of_jwks(text: &[u8]) -> Result<Vec<Key>, KeysError> {
+    let wrong = |error: &dyn fmt::Display| KeysError::Form(format!("this is not a JSON Web Key Set: {error}"));
+    let set: Value = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
+    let keys = set.get("keys").and_then(Value::as_array).ok_or_else(|| wrong(&"it has no list `keys`"))?;
+    Ok(keys.iter().filter(|key| verifies(key)).filter_map(of_jwk).collect())
+}
+
+/// Whether a key of a set is for signatures. Both members that can say so count (RFC 7517, section 4.3).
+fn verifies(key: &Value) -> bool {
+    let is_for_signatures = key.get("use").is_none_or(|usage| usage == "sig");
+    let operations = key.get("key_ops").and_then(Value::as_array);
+    is_for_signatures && operations.is_none_or(|all| all.iter().any(|one| one == "verify"))
+}
+
+fn of_jwk(key: &Value) -> Option<Key> {
+    let text = |name: &str| key.get(name).and_then(Value::as_str);
+    let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
+    let point = |size: usize| {
+        let (x, y) = (bytes("x")?, bytes("y")?);
+        (x.len() == size && y.len() == size).then(|| [&[4], &x[..], &y[..]].concat())
+    };
+    let material = match (text("kty")?, text("crv")) {
+        ("RSA", _) => Material::Rsa { n: number(&bytes("n")?), e: number(&bytes("e")?) },
+        ("EC", Some("P-256")) => Material::P256(point(32)?),
+        ("EC", Some("P-384")) => Material::P384(point(48)?),
+        ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
+        _ => return None,
+    };
+    Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
+}
+
+/// The key of a SubjectPublicKeyInfo.
+fn of_der(mut der: &[u8]) -> Option<Key> {
+    const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
+    const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+    const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
+    const P384: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x22];
+    const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
+    let mut info = take(&mut der, SEQUENCE)?;
+    let mut algorithm = take(&mut info, SEQUENCE)?;
+    // The first byte of a bit string is the number of unused bits in the last byte.
+    let (0, key) = take(&mut info, BITS)?.split_first().map(|(unused, key)| (*unused, key))? else { return None };
+    let name = take(&mut algorithm, OBJECT_ID)?;
+    let material = if name == RSA {
+        let mut numbers = key;
+        let mut numbers = take(&mut numbers, SEQUENCE)?;
+        Material::Rsa { n: number(take(&mut numbers, INTEGER)?), e: number(take(&mut numbers, INTEGER)?) }
+    } else if name == ED25519 {
+        Material::Ed25519(key.to_vec())
+    } else if name == EC {
+        match take(&mut algorithm, OBJECT_ID)? {
+            curve if curve == P256 => Material::P256(key.to_vec()),
+            curve if curve == P384 => Material::P384(key.to_vec()),
+            _ => return None,
+        }
+    } else {
+        return None;
+    };
+    Some(Key { id: None, algorithm: None, material })
+}
+
+// A minimal DER parser for public keys.
+
+/// Takes the next value of type `tag` from `bytes`.
+pub(crate) fn take<'b>(bytes: &mut &'b [u8], tag: u8) -> Option<&'b [u8]> {
+    let [found, length, rest @ ..] = *bytes else { return None };
+    let (length, rest) = match length {
+        0..=0x7f => (usize::from(*length), rest),
+        // The length takes one or two bytes; longer keys do not exist.
+        0x81 => (usize::from(*rest.first()?), &rest[1..]),
+        0x82 => (usize::from(*rest.first()?) << 8 | usize::from(*rest.get(1)?), &rest[2..]),
+        _ => return None,
+    };
+    let (value, rest) = rest.split_at_checked(length)?;
+    *bytes = rest;
+    (*found == tag).then_some(value)
+}
+
+pub(crate) const SEQUENCE: u8 = 0x30;
+pub(crate) const OBJECT_ID: u8 = 0x06;
+pub(crate) const BITS: u8 = 0x03;
+pub(crate) const INTEGER: u8 = 0x02;
+
+/// The bytes of a positive number, without leading zeros.
+pub(crate) fn number(bytes: &[u8]) -> Vec<u8> {
+    bytes.iter().copied().skip_while(|byte| *byte == 0).collect()
+}

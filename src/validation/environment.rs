@@ -1,0 +1,46 @@
+//! What a validation gets from its caller: files, the time, and how long it may take.
+
+use std::time::{Duration, Instant};
+
+use quorate_core::engine::CancelToken;
+use quorate_core::model::TimestampMs;
+
+use crate::{Files, ValidationProblem};
+
+/// The time limit for one question, if there is none for all of them.
+pub(crate) const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The surroundings of a validation.
+pub struct Environment<'a> {
+    /// The files that a text may name.
+    pub files: &'a dyn Files,
+    /// Decides which relationships have expired.
+    pub now: TimestampMs,
+    /// Who waits for the result. Once it has left, the validation ends with a problem that says nothing about the file.
+    /// With `None`, each question has a time limit of its own.
+    pub waiter: Option<CancelToken>,
+}
+
+impl Environment<'_> {
+    /// Who waits for the answer to a question that begins now.
+    pub(crate) fn question(&self) -> CancelToken {
+        self.waiter.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUESTION_TIMEOUT))
+    }
+
+    /// Fails if nobody waits any more. Call it before each step of which a short text can ask for many.
+    pub(crate) fn in_time(&self) -> Result<(), ValidationProblem> {
+        if self.waiter.as_ref().is_none_or(CancelToken::waits) {
+            Ok(())
+        } else {
+            Err(ValidationProblem::whole("the time for the validation is over"))
+        }
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl<'a> Environment<'a> {
+    /// With these files, at the beginning of 2026.
+    pub fn of(files: &'a dyn Files) -> Self {
+        Self { files, now: TimestampMs(1_767_225_600_000), waiter: None }
+    }
+}

@@ -1,0 +1,140 @@
+//! A schema and relationships in memory, and what they say.
+
+use std::fmt;
+use std::ops::ControlFlow;
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine;
+use quorate_core::engine::{
+    BatchContext, Budget, CancelToken, CheckContext, CheckItem, LookupBudget, Plan, ResourceLookup, ResourceQuestion,
+    SubjectLookup, SubjectQuestion, Verdict,
+};
+use quorate_core::graph::GraphView;
+use quorate_core::model::{Decision, Error, ErrorCode, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs};
+use quorate_core::schema::{Call, Member};
+use quorate_core::store::TupleReader as _;
+
+/// A schema and relationships at one time, for one question.
+pub(super) struct SandboxData<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) tuples: &'a GraphView,
+    pub(super) now: TimestampMs,
+    pub(super) waiter: CancelToken,
+}
+
+impl SandboxData<'_> {
+    /// Answers one check.
+    pub(super) fn check(&self, item: &CheckItem) -> Result<Decision, Error> {
+        let check_context = CheckContext::without_suspensions(self.now, item.context.clone());
+        let CheckItem { resource, permission, subject, context: _ } = item;
+        let (plan, tuples, budget) = (self.plan, self.tuples, Budget::on_behalf_of(self.waiter.clone()));
+        Ok(engine::check(plan, tuples, resource, permission, subject, &check_context, &budget)?.decision)
+    }
+
+    /// The objects on which a subject has a relation or permission, in the order of their ids.
+    pub(super) fn resources(
+        &self,
+        question: ResourceQuestion,
+        context: CaveatContext,
+    ) -> Result<Vec<(ObjectId, Decision)>, Error> {
+        let (check_context, turn) = (CheckContext::without_suspensions(self.now, context), self.turn());
+        let bounds = LookupBudget::default();
+        let mut lookup = ResourceLookup::new(self.plan, question, check_context, self.now, 0, bounds)?;
+        let mut found = Vec::new();
+        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn, usize::MAX)? {
+            found.extend(batch.into_iter().map(|found| (found.id, found.decision)));
+        }
+        found.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(found)
+    }
+
+    /// The subjects that have a relation or permission, in the order of their ids.
+    pub(super) fn lookup_subjects(
+        &self,
+        question: SubjectQuestion,
+        context: CaveatContext,
+    ) -> Result<Vec<(ObjectId, Decision)>, Error> {
+        let (check_context, turn) = (CheckContext::without_suspensions(self.now, context), self.turn());
+        let mut lookup = SubjectLookup::new(self.plan, question, check_context, LookupBudget::default())?;
+        let mut found = Vec::new();
+        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn)? {
+            found.extend(batch.into_iter().map(|found| (found.id, found.decision)));
+        }
+        found.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(found)
+    }
+
+    fn turn(&self) -> BatchContext {
+        BatchContext { now: self.now, waiter: self.waiter.clone() }
+    }
+
+    /// Checks without a context.
+    pub(super) fn decide(&self, place: &ObjectRelation, subject: &SubjectRef) -> Result<Decision, Error> {
+        let (resource, permission, subject) = (place.object.clone(), place.relation.clone(), subject.clone());
+        self.check(&CheckItem { resource, permission, subject, context: CaveatContext::new() })
+    }
+
+    /// Whether a call in the permission at `place` holds, without a context.
+    pub(super) fn call(&self, place: &ObjectRelation, call: &Call, subject: &SubjectRef) -> Result<Verdict, Error> {
+        let (resource, permission, subject) = (place.object.clone(), place.relation.clone(), subject.clone());
+        let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
+        Ok(engine::check_call(self.plan, self.tuples, &item, call, self.now)?)
+    }
+
+    /// The objects that have a value for an attribute of this name.
+    pub(super) fn holders(&self, name: &RelationName) -> Vec<ObjectRef> {
+        let mut found = Vec::new();
+        self.tuples.all(&mut |row| {
+            let key = row.tuple.key;
+            if key.relation == *name
+                && self.plan.schema().attribute(key.resource.object_type.as_str(), name.as_str()).is_some()
+            {
+                found.push(key.resource);
+            }
+            ControlFlow::Continue(())
+        });
+        found
+    }
+
+    /// The relation or permission in the schema, if its object type has it.
+    pub(super) fn member(&self, place: &ObjectRelation) -> Option<&Member> {
+        self.plan.schema().definitions.get(&place.object.object_type)?.members.get(&place.relation)
+    }
+
+    /// The subjects of the relationships at `place` that have not expired.
+    pub(super) fn subjects(&self, place: &ObjectRelation) -> Result<Vec<SubjectRef>, Error> {
+        Ok(self.rows(place)?.into_iter().map(|(subject, _)| subject).collect())
+    }
+
+    /// The same, each with whether its relationship has a caveat.
+    pub(super) fn rows(&self, place: &ObjectRelation) -> Result<Vec<(SubjectRef, bool)>, Error> {
+        let mut found = Vec::new();
+        self.tuples.subjects(&place.object, &place.relation, &mut |row| {
+            if !row.qualifiers.expired(self.now) {
+                let relation = row.subject_relation.unwrap_or_default();
+                let subject = SubjectRef::kept(row.subject_type, row.subject_id, relation);
+                found.push(subject.map(|subject| (subject, row.qualifiers.caveat.is_some())));
+            }
+            ControlFlow::Continue(())
+        })?;
+        let broken = |error| Error::new(ErrorCode::Internal, format!("a stored name: {error}"));
+        found.into_iter().collect::<Result<_, _>>().map_err(broken)
+    }
+}
+
+// Relations and permissions of objects.
+
+/// A relation or permission of an object; a *place* in this folder.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ObjectRelation {
+    /// The object.
+    pub object: ObjectRef,
+    /// The relation or permission.
+    pub relation: RelationName,
+}
+
+impl fmt::Display for ObjectRelation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}#{}", self.object, self.relation)
+    }
+}

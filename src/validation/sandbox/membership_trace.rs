@@ -1,0 +1,261 @@
+//! Finds the relationships that make a subject a member of a relation or permission: follows the branches of the
+//! permission that include it, down to the relations whose tuples name it.
+//!
+//! The engine decides whether the subject has a relation or permission, as for any check. This module evaluates only
+//! the operators between them, to find the branches that contribute.
+
+use std::collections::{BTreeSet, HashMap};
+
+use quorate_core::engine::Verdict;
+use quorate_core::model::{Decision, Error, ErrorCode, ObjectRef, SubjectRef};
+use quorate_core::schema::{ArrowKind, AttributeHolder, Call, Member, Rewrite};
+
+use super::data::{ObjectRelation, SandboxData};
+
+/// The subject in question.
+#[derive(Debug, Clone)]
+pub(super) enum TracedSubject {
+    /// A single subject.
+    One(SubjectRef),
+    /// All subjects of a type. `someone` is one of them that no tuple names.
+    Everyone { wildcard: SubjectRef, someone: SubjectRef },
+}
+
+impl TracedSubject {
+    fn asked(&self) -> &SubjectRef {
+        match self {
+            Self::One(subject) => subject,
+            Self::Everyone { wildcard: _, someone } => someone,
+        }
+    }
+
+    fn named(&self) -> &SubjectRef {
+        match self {
+            Self::One(subject) => subject,
+            Self::Everyone { wildcard, someone: _ } => wildcard,
+        }
+    }
+}
+
+/// Whether the subject has a relation or permission. `Perhaps` means under conditions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum MembershipAnswer {
+    No,
+    Perhaps,
+    Yes,
+}
+
+/// The result for the subject in one branch.
+#[derive(Debug, Clone)]
+pub(super) struct MembershipTrace {
+    pub(super) holds: MembershipAnswer,
+    /// Whether tuples name the subject itself. If not, only a wildcard can include it.
+    pub(super) named: bool,
+    pub(super) places: BTreeSet<ObjectRelation>,
+    /// If the branch includes everyone else but not the subject: the places that exclude it by name. If the whole
+    /// branch is then excluded from another one, these places are the reason that the subject remains.
+    spared: BTreeSet<ObjectRelation>,
+}
+
+impl MembershipTrace {
+    fn nothing(holds: MembershipAnswer) -> Self {
+        Self { holds, named: false, places: BTreeSet::new(), spared: BTreeSet::new() }
+    }
+
+    fn here(place: &ObjectRelation, named: bool) -> Self {
+        Self { named, places: BTreeSet::from([place.clone()]), ..Self::nothing(MembershipAnswer::Yes) }
+    }
+
+    /// Combines several branches with the result `holds`. Only branches that include the subject count; if any names
+    /// it, those with only a wildcard do not.
+    fn join(holds: MembershipAnswer, branches: Vec<Self>) -> Self {
+        let mut joined = Self::nothing(holds);
+        joined.named = branches.iter().any(|branch| branch.holds > MembershipAnswer::No && branch.named);
+        for branch in branches {
+            if holds == MembershipAnswer::No {
+                joined.spared.extend(branch.spared);
+            } else if branch.holds > MembershipAnswer::No && branch.named == joined.named {
+                joined.places.extend(branch.places);
+            }
+        }
+        joined
+    }
+
+    /// Combines branches of which one must hold.
+    fn any_of(branches: Vec<Self>) -> Self {
+        Self::join(branches.iter().map(|branch| branch.holds).max().unwrap_or(MembershipAnswer::No), branches)
+    }
+
+    /// Combines branches that must all hold.
+    fn all_of(branches: Vec<Self>) -> Self {
+        Self::join(branches.iter().map(|branch| branch.holds).min().unwrap_or(MembershipAnswer::No), branches)
+    }
+
+    fn except(self, taken_away: Self) -> Self {
+        match taken_away.holds {
+            // The subject is included through a wildcard, and remains because `taken_away` excludes it by name.
+            MembershipAnswer::No
+                if self.holds > MembershipAnswer::No && !self.named && !taken_away.spared.is_empty() =>
+            {
+                Self { named: true, places: taken_away.spared, ..self }
+            }
+            MembershipAnswer::No => self,
+            MembershipAnswer::Perhaps if taken_away.named => {
+                let mut left = Self { holds: self.holds.min(MembershipAnswer::Perhaps), ..self };
+                left.places.extend(taken_away.places);
+                left
+            }
+            MembershipAnswer::Perhaps => Self { holds: self.holds.min(MembershipAnswer::Perhaps), ..self },
+            MembershipAnswer::Yes if self.holds > MembershipAnswer::No && !self.named && taken_away.named => {
+                Self { spared: taken_away.places, ..Self::nothing(MembershipAnswer::No) }
+            }
+            MembershipAnswer::Yes => Self::nothing(MembershipAnswer::No),
+        }
+    }
+}
+
+/// The maximum nesting of places and operators. A level takes under 4 KiB of [`STACK_BYTES`](crate::STACK_BYTES),
+/// of which a check at the deepest one may take two thirds.
+const MAX_DEPTH: usize = 2_000;
+
+/// Traces one subject.
+pub(super) struct MembershipTracer<'a> {
+    facts: &'a SandboxData<'a>,
+    who: &'a TracedSubject,
+    /// The results by place. A place that is still being traced has a preliminary result without places, which ends
+    /// cycles.
+    known: HashMap<ObjectRelation, MembershipTrace>,
+    depth: usize,
+}
+
+impl<'a> MembershipTracer<'a> {
+    pub(super) fn new(facts: &'a SandboxData<'a>, who: &'a TracedSubject) -> Self {
+        Self { facts, who, known: HashMap::new(), depth: 0 }
+    }
+
+    /// Traces the subject at `place`.
+    ///
+    /// The recursion is as deep as the longest chain of places, which is limited.
+    pub(super) fn at(&mut self, place: &ObjectRelation) -> Result<MembershipTrace, Error> {
+        if let Some(known) = self.known.get(place) {
+            return Ok(known.clone());
+        }
+        let facts = self.facts;
+        let Some(member) = facts.member(place) else { return Ok(MembershipTrace::nothing(MembershipAnswer::No)) };
+        let holds = match facts.decide(place, self.who.asked())? {
+            Decision::Denied => MembershipAnswer::No,
+            Decision::Conditional { .. } => MembershipAnswer::Perhaps,
+            Decision::Allowed => MembershipAnswer::Yes,
+        };
+        self.known.insert(place.clone(), MembershipTrace::nothing(holds));
+        let found = match member {
+            Member::Relation(_) => self.below(|tracer| tracer.relation(place))?,
+            Member::Permission(permission) => self.rewrite(place, &permission.rewrite)?,
+        };
+        let found = MembershipTrace { holds, ..found };
+        self.known.insert(place.clone(), found.clone());
+        Ok(found)
+    }
+
+    /// Does `trace` one level further down.
+    fn below(
+        &mut self,
+        trace: impl FnOnce(&mut Self) -> Result<MembershipTrace, Error>,
+    ) -> Result<MembershipTrace, Error> {
+        if self.depth >= MAX_DEPTH {
+            let message =
+                format!("relationships and operators are nested more than {MAX_DEPTH} levels deep; use assertions");
+            return Err(Error::new(ErrorCode::DepthExceeded, message));
+        }
+        self.depth += 1;
+        let traced = trace(self);
+        self.depth -= 1;
+        traced
+    }
+
+    fn relation(&mut self, place: &ObjectRelation) -> Result<MembershipTrace, Error> {
+        let mut branches = Vec::new();
+        for (subject, conditional) in self.facts.rows(place)? {
+            let mut branch = if subject == *self.who.named() {
+                MembershipTrace::here(place, true)
+            } else if let Some(relation) = subject.relation {
+                self.at(&ObjectRelation { object: subject.object, relation })?
+            } else if subject.is_wildcard() && self.is_object_of_type(&subject.object) {
+                MembershipTrace::here(place, false)
+            } else {
+                continue;
+            };
+            if conditional {
+                branch.holds = branch.holds.min(MembershipAnswer::Perhaps);
+            }
+            branches.push(branch);
+        }
+        Ok(MembershipTrace::any_of(branches))
+    }
+
+    /// A call names a subject by the attributes that it has, and everyone by the permission itself.
+    fn call(&self, place: &ObjectRelation, call: &Call) -> Result<MembershipTrace, Error> {
+        let holds = match self.facts.call(place, call, self.who.asked())? {
+            Verdict::False => return Ok(MembershipTrace::nothing(MembershipAnswer::No)),
+            Verdict::Open => MembershipAnswer::Perhaps,
+            Verdict::True => MembershipAnswer::Yes,
+        };
+        let TracedSubject::One(subject) = self.who else {
+            return Ok(MembershipTrace { holds, ..MembershipTrace::here(place, true) });
+        };
+        let mut places = BTreeSet::new();
+        for read in
+            call.attributes().filter(|read| read.holder == AttributeHolder::Subject && subject.relation.is_none())
+        {
+            let own = ObjectRelation { object: subject.object.clone(), relation: read.name.clone() };
+            if !self.facts.subjects(&own)?.is_empty() {
+                places.insert(own);
+            }
+        }
+        Ok(MembershipTrace { named: !places.is_empty(), places, ..MembershipTrace::nothing(holds) })
+    }
+
+    fn is_object_of_type(&self, wildcard: &ObjectRef) -> bool {
+        let named = self.who.named();
+        named.relation.is_none() && named.object.object_type == wildcard.object_type
+    }
+
+    fn rewrite(&mut self, place: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
+        self.below(|tracer| tracer.operator(place, rewrite))
+    }
+
+    fn operator(&mut self, place: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
+        match rewrite {
+            Rewrite::Nil => Ok(MembershipTrace::nothing(MembershipAnswer::No)),
+            Rewrite::Itself if *self.who.named() == SubjectRef::direct(place.object.clone()) => {
+                Ok(MembershipTrace::here(place, true))
+            }
+            Rewrite::Itself => Ok(MembershipTrace::nothing(MembershipAnswer::No)),
+            Rewrite::Written => self.relation(place),
+            Rewrite::Call(call) => self.call(place, call),
+            Rewrite::Computed(relation) => {
+                self.at(&ObjectRelation { object: place.object.clone(), relation: relation.clone() })
+            }
+            Rewrite::Arrow { tupleset, target, kind } => {
+                let through = ObjectRelation { object: place.object.clone(), relation: tupleset.clone() };
+                let subjects = self.facts.subjects(&through)?;
+                let targets =
+                    subjects.into_iter().map(|s| ObjectRelation { object: s.object, relation: target.clone() });
+                let branches = targets.map(|target| self.at(&target)).collect::<Result<Vec<_>, _>>()?;
+                Ok(match kind {
+                    ArrowKind::Any => MembershipTrace::any_of(branches),
+                    ArrowKind::All => MembershipTrace::all_of(branches),
+                })
+            }
+            Rewrite::Union(operands) => Ok(MembershipTrace::any_of(self.rewrites(place, operands)?)),
+            Rewrite::Intersection(operands) => Ok(MembershipTrace::all_of(self.rewrites(place, operands)?)),
+            Rewrite::Exclusion(kept, taken_away) => {
+                Ok(self.rewrite(place, kept)?.except(self.rewrite(place, taken_away)?))
+            }
+        }
+    }
+
+    fn rewrites(&mut self, place: &ObjectRelation, operands: &[Rewrite]) -> Result<Vec<MembershipTrace>, Error> {
+        operands.iter().map(|operand| self.rewrite(place, operand)).collect()
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads files as the first content of stores, for a server for tests. Assertions and tests in them are not run.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use quorate_core::model::{Qualifiers, Tuple, TupleKey};
+use quorate_core::schema::spicedb::{self, ImportError, Imported};
+use quorate_core::schema::{Position, Schema};
+
+use crate::schema_source::SchemaSource;
+use crate::text_format::file_kind::FileKind;
+use crate::text_format::line_reader::{Lines, Records};
+use crate::text_format::table::Table;
+use crate::validation_file::{ValidationFile, expiration_warning};
+use crate::{Environment, ValidationProblem, openfga};
+
+/// A valid schema, and relationships that it allows, each once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoreData {
+    /// The name of a new store for an OpenFGA model; `None` for the default store.
+    pub openfga_store: Option<String>,
+    /// The schema or the model, as one text.
+    pub schema: String,
+    /// The relationships.
+    pub tuples: Vec<Tuple>,
+}
+
+/// Reads `files`, given as paths and texts. Each file of OpenFGA is a store of its own. All others together are the default
+/// store: their schemas are joined, and of relationships that differ only in caveat or expiration, the last one counts.
+///
+/// The error and the `warnings` always name their file.
+pub fn store_data(
+    environment: &Environment<'_>,
+    files: &[(PathBuf, String)],
+    warnings: &mut Vec<ValidationProblem>,
+) -> Result<Vec<StoreData>, ValidationProblem> {
+    let (mut stores, mut default) = (Vec::new(), DefaultStore::default());
+    for (path, text) in files {
+        let read = match openfga::kind(path, text) {
+            Some(kind) => openfga::store_data(environment, kind, path, text).map(|store| stores.push(store)),
+            None => default.add(environment, path, text),
+        };
+        read.map_err(|problem| problem.in_file(path))?;
+    }
+    stores.extend(default.finish(environment, warnings)?);
+    Ok(stores)
+}
+
+/// Of tuples with the same key, keeps the last one.
+pub(crate) fn each_once(tuples: impl Iterator<Item = Tuple>) -> Vec<Tuple> {
+    let mut by_key: BTreeMap<TupleKey, Qualifiers> = BTreeMap::new();
+    by_key.extend(tuples.map(|tuple| (tuple.key, tuple.qualifiers)));
+    by_key.into_iter().map(|(key, qualifiers)| Tuple { key, qualifiers }).collect()
+}
+
+/// The parts of the default store, each with the file that gave it.
+#[derive(Default)]
+struct DefaultStore<'a> {
+    schemas: Vec<(&'a Path, SchemaSource)>,
+    tuples: Vec<(&'a Path, Vec<(usize, Tuple)>)>,
+}
+
+impl<'a> DefaultStore<'a> {
+    fn add(&mut self, environment: &Environment<'_>, path: &'a Path, text: &str) -> Result<(), ValidationProblem> {
+        let is_table = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv"));
+        let (schema, tuples) = match FileKind::of_file(path, text) {
+            Some(FileKind::Schema) => (Some(SchemaSource::of_file(environment.files, path, text)?), Vec::new()),
+            _ if is_table => (None, all(Table::new(text.as_bytes(), 0))?),
+            Some(FileKind::Relationships) => (None, all(Lines::<_, Tuple>::new(text.as_bytes(), 0))?),
+            Some(FileKind::Validation | FileKind::Json) | None => {
+                let ValidationFile { schema, tuples, .. } = ValidationFile::parse(text)?;
+                (schema.map(|schema| schema.load(environment.files, path)).transpose()?, tuples)
+            }
+        };
+        // Several files may name the same `schemaFile`.
+        let is_new =
+            |new: &SchemaSource| self.schemas.iter().all(|(_, known)| known.text().trim() != new.text().trim());
+        if let Some(schema) = schema.filter(is_new) {
+            self.schemas.push((path, schema));
+        }
+        self.tuples.push((path, tuples));
+        Ok(())
+    }
+
+    /// `None` if no file was for this store.
+    fn finish(
+        self,
+        environment: &Environment<'_>,
+        warnings: &mut Vec<ValidationProblem>,
+    ) -> Result<Option<StoreData>, ValidationProblem> {
+        let Some((first, _)) = self.tuples.first() else { return Ok(None) };
+        if self.schemas.is_empty() {
+            const MESSAGE: &str = "there is no schema; give `schema` or `schemaFile`, or load a schema's file too";
+            return Err(ValidationProblem::whole(MESSAGE).in_file(first));
+        }
+        let (text, schema) = self.schema(warnings)?;
+        for (path, tuples) in &self.tuples {
+            for (line, tuple) in tuples {
+                schema.check_tuple(tuple).map_err(|error| {
+                    let message = format!("relationship {}: {}", tuple.key, error.message);
+                    ValidationProblem::at_line(*line, message).in_file(path)
+                })?;
+            }
+            warnings.extend(expiration_warning(tuples, environment.now).map(|warning| warning.in_file(path)));
+        }
+        let tuples = each_once(self.tuples.into_iter().flat_map(|(_, tuples)| tuples).map(|(_, tuple)| tuple));
+        Ok(Some(StoreData { openfga_store: None, schema: text, tuples }))
+    }
+
+    /// Joins and compiles the schemas.
+    fn schema(&self, warnings: &mut Vec<ValidationProblem>) -> Result<(String, Schema), ValidationProblem> {
+        let source =
+            |name: &str| name.strip_suffix(".zed").and_then(|place| self.schemas.get(place.parse::<usize>().ok()?));
+        let problem = |name: &str, start: Position, message: &str| {
+            let (path, schema) = source(name).unwrap_or(&self.schemas[0]);
+            schema.problem(start, message).in_file(path)
+        };
+        let joined = if let [(_, only)] = self.schemas.as_slice() {
+            Imported { text: only.text().to_owned(), origins: Vec::new() }
+        } else {
+            // As if one file imported them all: that moves the `use` lines of each to the top.
+            let imports: String = (0..self.schemas.len()).map(|place| format!("import \"{place}.zed\"\n")).collect();
+            let mut load = |name: &str| {
+                Ok(source(name)
+                    .map_or_else(|| format!("use import\n{imports}"), |(_, schema)| schema.text().to_owned()))
+            };
+            spicedb::compile_imports("all.zed", &mut load)
+                .map_err(|ImportError { file, error }| problem(&file, error.start, &error.message))?
+        };
+        let located = |start: Position, message: &str| {
+            let (name, line) = joined.origin_of(start.line).unwrap_or(("", start.line));
+            problem(name, Position { line, ..start }, message)
+        };
+        let schema = spicedb::parse(&joined.text).map_err(|error| located(error.start, &error.message))?;
+        warnings.extend(spicedb::warnings(&joined.text, &schema).iter().map(|it| located(it.start, &it.message)));
+        Ok((joined.text, schema))
+    }
+}
+
+/// All relationships of a file, with their lines.
+pub(crate) fn all(mut records: impl Records<Item = Tuple>) -> Result<Vec<(usize, Tuple)>, ValidationProblem> {
+    let as_line = |line: u64| usize::try_from(line).unwrap_or(usize::MAX);
+    let mut found = Vec::new();
+    loop {
+        match records.next() {
+            Ok(Some((line, tuple))) => found.push((as_line(line), tuple)),
+            Ok(None) => return Ok(found),
+            Err(error) => {
+                // The message need not repeat the line.
+                let (line, message) = (error.line(), error.to_string());
+                let message = message.strip_prefix(&format!("line {line}: ")).unwrap_or(&message);
+                return Err(ValidationProblem::at_line(as_line(line), message));
+            }
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! The named parts of a relationship: the columns of a table, or the fields of a JSON object.
+//!
+//! The accepted names are those of the protocol, of `quorate relationship read --json`, of SpiceDB's own tables, and of
+//! OpenFGA's tools. Case and separators do not matter: `resource.objectType`, `resource_object_type` and `Resource
+//! Object Type` are the same.
+
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{NameError, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
+
+use super::dates::{DateOrder, parse_date};
+use super::relationship_syntax::{
+    caveat_use, in_any_language, look_alike_in, parse_object, parse_subject, parse_tuple,
+};
+
+/// The meaning of a column or a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RelationshipField {
+    /// `document:readme#viewer@user:emil`, optionally with a caveat and an expiration.
+    Relationship,
+    /// `document:readme`.
+    Resource,
+    /// `document`.
+    ResourceType,
+    /// `readme`.
+    ResourceId,
+    /// `viewer`.
+    Relation,
+    /// `user:emil` or `group:eng#member`.
+    Subject,
+    /// `group`.
+    SubjectType,
+    /// `eng`.
+    SubjectId,
+    /// `member`.
+    SubjectRelation,
+    /// The name of a caveat.
+    Caveat,
+    /// Its context, as JSON.
+    CaveatContext,
+    /// The expiration.
+    ExpiresAt,
+}
+
+const COUNT: usize = 12;
+
+const NAMES: [(RelationshipField, &[&str]); COUNT] = [
+    (RelationshipField::Relationship, &["relationship", "tuple"]),
+    (RelationshipField::Resource, &["resource", "object"]),
+    (RelationshipField::ResourceType, &["resourcetype", "resourceobjecttype", "objecttype", "namespace"]),
+    (RelationshipField::ResourceId, &["resourceid", "resourceobjectid", "objectid"]),
+    (RelationshipField::Relation, &["relation", "resourcerelation"]),
+    (RelationshipField::Subject, &["subject", "user"]),
+    (
+        RelationshipField::SubjectType,
+        &["subjecttype", "subjectobjecttype", "subjectobjectobjecttype", "usersetnamespace", "usertype"],
+    ),
+    (
+        RelationshipField::SubjectId,
+        &["subjectid", "subjectobjectid", "subjectobjectobjectid", "usersetobjectid", "userid"],
+    ),
+    (
+        RelationshipField::SubjectRelation,
+        &[
+            "subjectrelation",
+            "subjectoptionalrelation",
+            "optionalsubjectrelation",
+            "optionalrelation",
+            "usersetrelation",
+            "userrelation",
+        ],
+    ),
+    (
+        RelationshipField::Caveat,
+        &[
+            "caveat",
+            "caveatname",
+            "optionalcaveat",
+            "optionalcaveatname",
+            "optionalcaveatcaveatname",
+            "condition",
+            "conditionname",
+        ],
+    ),
+    (RelationshipField::CaveatContext, &["caveatcontext", "context", "optionalcaveatcontext", "conditioncontext"]),
+    (RelationshipField::ExpiresAt, &["expiresat", "expiration", "optionalexpiresat"]),
+];
+
+/// Names of columns and fields with notes for people. They can be ignored, since none of them can contain a condition.
+const IGNORED_NAMES: [&str; 7] = ["note", "notes", "remark", "remarks", "comment", "comments", "description"];
+
+/// Whether the column or field with this name, as written, is ignored.
+pub fn is_for_people(name: &str) -> bool {
+    name.trim().starts_with('#') || IGNORED_NAMES.contains(&plain(name).as_str())
+}
+
+/// The accepted names, for messages.
+pub const FIELD_NAMES: &str = "resource_type, resource_id, relation, subject_type, subject_id, subject_relation, caveat_name, \
+                                caveat_context, expires_at, or resource, relation, subject, or relationship";
+
+/// Removes case and separators from `name`.
+pub fn plain(name: &str) -> String {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+impl RelationshipField {
+    /// Finds the part with this plain name.
+    pub fn named(plain: &str) -> Option<Self> {
+        NAMES.iter().find(|(_, names)| names.contains(&plain)).map(|(part, _)| *part)
+    }
+}
+
+/// The given parts of one relationship.
+#[derive(Debug, Default)]
+pub struct FieldValues([Option<String>; COUNT]);
+
+impl FieldValues {
+    /// Adds a part. Ignores an empty value.
+    pub fn add(&mut self, part: RelationshipField, value: &str) -> Result<(), String> {
+        let value = value.trim();
+        if value.is_empty() {
+            return Ok(());
+        }
+        match self.0[part as usize].replace(value.to_owned()) {
+            None => Ok(()),
+            Some(_) => Err(format!("{} is given twice", NAMES[part as usize].1[0])),
+        }
+    }
+
+    /// Whether no part is given.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(Option::is_none)
+    }
+
+    fn take(&mut self, part: RelationshipField) -> Option<String> {
+        self.0[part as usize].take()
+    }
+
+    /// Combines the parts into a relationship. Fails if a part is left over: ignoring a condition would grant too much.
+    pub fn into_tuple(mut self, dates: Option<DateOrder>) -> Result<Tuple, String> {
+        let whole = self.take(RelationshipField::Relationship);
+        let is_whole = whole.is_some();
+        let tuple = match whole {
+            Some(text) => parse_tuple(&text).map_err(|error| error.to_string())?,
+            None => Tuple { key: self.key()?, qualifiers: self.qualifiers(dates)? },
+        };
+        let Some((_, (part, names))) = self.0.iter().zip(NAMES).find(|(value, _)| value.is_some()) else {
+            return Ok(tuple);
+        };
+        let other = match part {
+            _ if is_whole => "relationship",
+            RelationshipField::ResourceType | RelationshipField::ResourceId => "resource",
+            _ => "subject",
+        };
+        Err(format!("{} and {other} mean the same; keep one of them", names[0]))
+    }
+
+    fn key(&mut self) -> Result<TupleKey, String> {
+        let name = |error: NameError| error.to_string();
+        let resource = match self.take(RelationshipField::Resource) {
+            Some(text) => parse_object(&text).map_err(|error| error.to_string())?,
+            None => {
+                let (object_type, id) =
+                    self.pair(RelationshipField::ResourceType, RelationshipField::ResourceId, "resource")?;
+                in_any_language(|language| ObjectRef::of(language, &object_type, &id)).map_err(name)?
+            }
+        };
+        if resource.object_id.is_wildcard() {
+            return Err("the resource is a wildcard; only a subject can be one".to_owned());
+        }
+        let relation = self.take(RelationshipField::Relation).ok_or("missing relation")?;
+        let relation = in_any_language(|language| RelationName::of(language, &relation)).map_err(name)?;
+        let of_subject = self.take(RelationshipField::SubjectRelation).unwrap_or_default();
+        let subject = match self.take(RelationshipField::Subject) {
+            Some(text) if of_subject.is_empty() => parse_subject(&text).map_err(|error| error.to_string())?,
+            Some(text) => parse_subject(&format!("{text}#{of_subject}")).map_err(|error| error.to_string())?,
+            None => {
+                let (subject_type, id) =
+                    self.pair(RelationshipField::SubjectType, RelationshipField::SubjectId, "subject")?;
+                // A cell needs no quotes around the value of an attribute.
+                let value = ValueType::of_name(&subject_type).and_then(|of| of.spell(&id).ok());
+                // `fga tuple read` leaves the relation of a userset in the column of its id.
+                let (id, relation) = match id.split_once('#') {
+                    Some((id, own)) if !own.is_empty() && (of_subject.is_empty() || own == of_subject) => (id, own),
+                    Some(_) | None => (id.as_str(), of_subject.as_str()),
+                };
+                match in_any_language(|language| SubjectRef::of(language, &subject_type, id, relation)) {
+                    Ok(subject) => subject,
+                    Err(error) => value
+                        .and_then(|id| SubjectRef::new(&subject_type, &id, &of_subject).ok())
+                        .ok_or(error)
+                        .map_err(name)?,
+                }
+            }
+        };
+        Ok(TupleKey { resource, relation, subject })
+    }
+
+    /// Takes the type and the id of `what`.
+    fn pair(
+        &mut self,
+        object_type: RelationshipField,
+        id: RelationshipField,
+        what: &str,
+    ) -> Result<(String, String), String> {
+        match (self.take(object_type), self.take(id)) {
+            (Some(object_type), Some(id)) => Ok((object_type, id)),
+            (None, None) => Err(format!("missing {what}")),
+            (None, Some(_)) => Err(format!("missing type of the {what}")),
+            (Some(_), None) => Err(format!("missing id of the {what}")),
+        }
+    }
+
+    fn qualifiers(&mut self, dates: Option<DateOrder>) -> Result<Qualifiers, String> {
+        // Other programs write `null` for a context that is not there.
+        let context =
+            self.take(RelationshipField::CaveatContext).filter(|text| !["{}", "null"].contains(&text.as_str()));
+        let caveat = match self.take(RelationshipField::Caveat) {
+            Some(name) => {
+                let context = context.unwrap_or_default();
+                let refuse = |problem: &str| format!("{problem}: {name:?}{}", look_alike_in(&context));
+                Some(caveat_use(&name, &context).map_err(refuse)?)
+            }
+            None if context.is_some() => return Err("there is a context without a caveat".to_owned()),
+            None => None,
+        };
+        let expires_at = self.take(RelationshipField::ExpiresAt).map(|time| parse_date(&time, dates)).transpose()?;
+        Ok(Qualifiers { caveat, expires_at })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text_format::relationship_syntax::{RelationshipText, relationship_to_wire};
+
+    fn read(parts: &[(&str, &str)]) -> Result<String, String> {
+        let mut all = FieldValues::default();
+        for (name, value) in parts {
+            all.add(RelationshipField::named(&plain(name)).expect(name), value)?;
+        }
+        all.into_tuple(None).map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
+    }
+
+    #[test]
+    fn every_part_finds_its_place() {
+        assert!(NAMES.iter().enumerate().all(|(place, (part, _))| *part as usize == place));
+        let resource = [("Resource Type", "doc"), ("resource.objectId", "1"), ("RELATION", "viewer")];
+        let user = [("subject_object_type", "user"), ("subject-id", " emil ")];
+        let with = |more: &[(&str, &str)]| read(&[&resource[..], &user, more].concat());
+        assert_eq!(with(&[("subject relation", ""), ("caveat", "")]).unwrap(), "doc:1#viewer@user:emil");
+        assert_eq!(with(&[("optionalRelation", "...")]).unwrap(), "doc:1#viewer@user:emil");
+        assert_eq!(with(&[("caveat_name", ""), ("caveat_context", "null")]).unwrap(), "doc:1#viewer@user:emil");
+        assert_eq!(with(&[("subjectRelation", "member")]).unwrap(), "doc:1#viewer@user:emil#member");
+        let limits = [("caveat_name", "odd"), ("context", "{\"num\": 1}"), ("expiration", "2030-01-01T00:00:00Z")];
+        assert_eq!(with(&limits).unwrap(), "doc:1#viewer@user:emil[odd:{\"num\":1}][expiration:2030-01-01T00:00:00Z]");
+        assert_eq!(
+            read(&[("resource", "doc:1"), ("relation", "viewer"), ("subject", "group:eng#member")]).unwrap(),
+            "doc:1#viewer@group:eng#member"
+        );
+        assert_eq!(read(&[("tuple", "doc:1#viewer@user:emil[odd]")]).unwrap(), "doc:1#viewer@user:emil[odd]");
+        let openfga = [("object_type", "doc"), ("object_id", "1"), ("relation", "viewer"), ("user_type", "user")];
+        let openfga =
+            [&openfga[..], &[("user_id", "a@b.org"), ("user_relation", ""), ("condition_name", "odd")]].concat();
+        assert_eq!(read(&openfga).unwrap(), "doc:1#viewer@user:a@b.org[odd]");
+        for relation in ["", "member"] {
+            let userset = [("user_type", "team"), ("user_id", "a#member"), ("user_relation", relation)];
+            assert_eq!(read(&[&resource[..], &userset].concat()).unwrap(), "doc:1#viewer@team:a#member");
+        }
+    }
+
+    #[test]
+    fn what_is_missing_wrong_or_left_over_is_named() {
+        let whole = [("resource", "doc:1"), ("relation", "viewer"), ("subject", "user:emil")];
+        for (parts, expected) in [
+            (whole[..2].to_vec(), "missing subject"),
+            (whole[1..].to_vec(), "missing resource"),
+            ([&whole[1..], &[("resource id", "2")]].concat(), "missing type of the resource"),
+            ([&whole[..], &[("resource id", "2")]].concat(), "resourceid and resource mean the same"),
+            ([&whole[..], &[("object", "doc:2")]].concat(), "resource is given twice"),
+            ([&whole[..], &[("context", "{\"a\":1}")]].concat(), "a context without a caveat"),
+            ([&whole[..], &[("expires at", "soon")]].concat(), "RFC 3339 format: \"soon\"; write it as 2030"),
+            (
+                [&whole[..2], &[("user_type", "team"), ("user_id", "a#lead"), ("user_relation", "member")]].concat(),
+                "\"a#lead\"",
+            ),
+            ([&whole[..], &[("caveat", "On Weekdays")]].concat(), "\"On Weekdays\""),
+            (vec![("tuple", "doc:1#viewer@user:emil"), ("caveat", "odd")], "caveat and relationship mean the same"),
+            (vec![("resource type", "doc"), ("resource id", "*"), ("relation", "viewer")], "a wildcard"),
+            (vec![("resource type", "doc"), ("resource id", "a#b")], "\"a#b\""),
+        ] {
+            let error = read(&parts).expect_err(expected);
+            assert!(error.contains(expected), "{parts:?}: {error}");
+        }
+    }
+}
