@@ -120,7 +120,8 @@ async fn ask(client: Client, mode: Mode, tokens: Tokens, until: Instant) -> Hist
 }
 
 async fn measure(cluster: &Cluster, node: usize, mode: Mode, clients: usize, tokens: &Tokens, cell: &mut Cell) {
-    let (begin, before) = (Instant::now(), processor_time(cluster));
+    let begin = Instant::now();
+    let before = processor_time(cluster);
     // A connection for each eight, as a service with a pool would have.
     let connections: Vec<Client> = (0..clients.div_ceil(8)).map(|_| cluster.client(node)).collect();
     let asking = (0..clients).map(|n| {
@@ -183,7 +184,8 @@ async fn of_each_mode() {
 /// One client writes at the leader, and checks at a follower with the zookie of its write. The check waits until the follower
 /// knows that the write is committed.
 async fn read_own_writes(leader: &Client, follower: &Client, tokens: Tokens) {
-    let (mut latencies, begin) = (Histogram::<u64>::new(3).expect("three digits"), Instant::now());
+    let mut latencies = Histogram::<u64>::new(3).expect("three digits");
+    let begin = Instant::now();
     while begin.elapsed() < SLICE * u32::try_from(ROUNDS).expect("few") {
         let written = leader.write([touch("document:own#viewer@user:tom")]).await.expect("nothing is broken");
         *tokens.newest.lock() = written;

@@ -59,7 +59,8 @@ fn tuples() -> impl Iterator<Item = Tuple> {
     let doc = |id: &str| object("doc", id);
     let group = |id: &str| SubjectRef::new("group", id, "member").expect("a valid name");
     let flat = (0..DOCUMENTS * VIEWERS).map(move |at| {
-        let (document, viewer) = (at / VIEWERS, at % VIEWERS);
+        let document = at / VIEWERS;
+        let viewer = at % VIEWERS;
         tuple(doc(&format!("f{document}")), "viewer", user(&flat_user(document, viewer, 0)))
     });
     let chain = (1..DEEPEST)

@@ -33,7 +33,9 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 
 fn decide(world: &World, resource: &ObjectRef, permission: &str, subject: &SubjectRef) -> bool {
     let circumstances = CheckContext::without_suspensions(TimestampMs(1), CaveatContext::new());
-    let (tuples, permission, budget) = (world.view.tuples(), relation(permission), Budget::default());
+    let tuples = world.view.tuples();
+    let permission = relation(permission);
+    let budget = Budget::default();
     let outcome =
         check(&world.plan, &*tuples, resource, &permission, subject, &circumstances, &budget).expect("it ends");
     outcome.decision == Decision::Allowed
@@ -56,7 +58,8 @@ fn checks(criterion: &mut Criterion, world: &World) {
         });
     }
     for depth in [1, 4, 16, DEEPEST] {
-        let (document, who) = (object("doc", &format!("d{depth}")), user("deep"));
+        let document = object("doc", &format!("d{depth}"));
+        let who = user("deep");
         group.bench_function(BenchmarkId::new("through groups", depth), |b| {
             b.iter(|| assert!(decide(world, black_box(&document), "view", &who)));
         });
@@ -66,7 +69,8 @@ fn checks(criterion: &mut Criterion, world: &World) {
         ("intersection", "algebra", "edit", "insider", true),
         ("exclusion", "algebra", "read", "barred", false),
     ] {
-        let (document, who) = (object("doc", document), user(who));
+        let document = object("doc", document);
+        let who = user(who);
         group.bench_function(name, |b| {
             b.iter(|| assert_eq!(decide(world, black_box(&document), permission, &who), allowed));
         });
@@ -84,8 +88,8 @@ fn lookups(criterion: &mut Criterion, world: &World) {
                 permission: relation("view"),
                 subject: user("many"),
             };
-            let (circumstances, bounds) =
-                (CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new()), LookupBudget::default());
+            let circumstances = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
+            let bounds = LookupBudget::default();
             let begun = TimestampMs(1);
             let mut lookup =
                 ResourceLookup::new(&world.plan, question, circumstances, begun, 0, bounds).expect("a valid question");
@@ -107,8 +111,8 @@ fn lookups(criterion: &mut Criterion, world: &World) {
                 subject_type: type_name("user"),
                 subject_relation: None,
             };
-            let (circumstances, bounds) =
-                (CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new()), LookupBudget::default());
+            let circumstances = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
+            let bounds = LookupBudget::default();
             let mut lookup =
                 SubjectLookup::new(&world.plan, question, circumstances, bounds).expect("a valid question");
             let mut found = 0;

@@ -10,7 +10,8 @@ use crate::data::{object, tuple, user};
 
 pub(crate) fn benches(criterion: &mut Criterion) {
     let key = tuple(object("document", "handbook-2026"), "viewer", user("somebody=example_com")).key;
-    let (store, at) = (StoreId::new(7), Revision::new(123_456));
+    let store = StoreId::new(7);
+    let at = Revision::new(123_456);
     let mut group = criterion.benchmark_group("key");
     for (name, order) in [("by resource", ScanOrder::ByResource), ("by subject", ScanOrder::BySubject)] {
         let bytes = tuple_key(store, order, &key, at);

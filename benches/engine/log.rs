@@ -44,7 +44,8 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 
 /// A replica that leads itself, and the revision of its schema.
 async fn start(folder: &Path) -> (Arc<Replica>, Revision) {
-    let (dir, membership) = (folder.join("node"), NodeIdentity { lineage: 1, node_id: 1 });
+    let dir = folder.join("node");
+    let membership = NodeIdentity { lineage: 1, node_id: 1 };
     std::fs::create_dir(&dir).expect("the folder is writable");
     let store = StoreOptions::default();
     Replica::format(&dir, membership, &store).await.expect("an empty folder");

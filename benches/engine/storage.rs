@@ -12,7 +12,8 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     let folder = folder();
     let store = RocksStore::open(&folder.path().join("store"), StoreOptions::default()).expect("an empty folder");
     let plain = Plain::open(&folder.path().join("plain"), 0);
-    let (mut revision, mut number) = (0, 0);
+    let mut revision = 0;
+    let mut number = 0;
     let mut group = criterion.benchmark_group("batch");
     for size in [1_u64, 100, 1000] {
         group.throughput(Throughput::Elements(size));

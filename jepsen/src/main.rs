@@ -192,7 +192,8 @@ async fn start(arguments: Run) -> ExitCode {
         Ok(faults) => faults,
         Err(why) => return no_run(&why),
     };
-    let (has_edges, has_source) = (arguments.edges > 0, arguments.connectors > 0);
+    let has_edges = arguments.edges > 0;
+    let has_source = arguments.connectors > 0;
     faults.retain(|kind| (has_edges || !kind.is_of_edges()) && (has_source || !kind.is_of_connectors()));
     clean_up();
     let ground = Capabilities::find();

@@ -194,7 +194,8 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         let store = if number == WATCHERS { Store::Tenant } else { Store::Default };
         tasks.spawn(watch(stage.clone(), store, number, 0));
     }
-    let (on_the, look) = (stage.clone(), Arc::clone(&lookout));
+    let on_the = stage.clone();
+    let look = Arc::clone(&lookout);
     tasks.spawn(async move { look.stand(&on_the).await });
     let seconds = load(&stage, options, &lookout).await;
     if seconds == options.seconds {
@@ -231,7 +232,8 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let mut versions = options.versions.clone();
     versions.push(("quorate".to_owned(), cluster.version().to_owned()));
     let endings = lookout.endings();
-    let (begun_ms, clock_error_ms) = (stage.recorder.begun_ms(), stage.recorder.clock_error_ms());
+    let begun_ms = stage.recorder.begun_ms();
+    let clock_error_ms = stage.recorder.clock_error_ms();
     let late_packets = cluster.network().map_or(0, |network| network.between_regions().late);
     let settings = Settings {
         begun_ms,
@@ -246,7 +248,9 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     };
     let watches = std::mem::take(&mut *stage.watches.lock().expect("nothing panics while it holds the watches"));
     let footprints = lookout.footprints();
-    let (chain, edges, elsewhere) = (lookout.chain(), Vec::new(), None);
+    let chain = lookout.chain();
+    let edges = Vec::new();
+    let elsewhere = None;
     let rows = Record::rows_in(&options.folder).map_err(RecordError::File)?;
     let log = logs.here;
     let record = Record { settings, operations, log, watches, chain, faults, footprints, edges, rows, elsewhere };
@@ -296,7 +300,8 @@ fn settings(options: &Options) -> Settings {
 
 /// Waits until the load is over, or until a property of `looks_for` is broken. Returns the seconds under load.
 async fn load(stage: &RunContext, options: &Options, lookout: &Monitor) -> u64 {
-    let (begun, whole) = (Instant::now(), Duration::from_secs(options.seconds));
+    let begun = Instant::now();
+    let whole = Duration::from_secs(options.seconds);
     while !options.looks_for.is_empty() && begun.elapsed() + LOOK_EVERY < whole {
         tokio::time::sleep(LOOK_EVERY).await;
         if is_seen(stage, options, lookout).await {
@@ -341,9 +346,14 @@ async fn is_seen(stage: &RunContext, options: &Options, lookout: &Monitor) -> bo
     };
     operations.retain(is_told);
     let chain = lookout.chain();
-    let (watches, faults, footprints) = (Vec::new(), Vec::new(), Vec::new());
+    let watches = Vec::new();
+    let faults = Vec::new();
+    let footprints = Vec::new();
     let settings = Settings { begun_ms: stage.recorder.begun_ms(), ..settings(options) };
-    let (log, edges, rows, elsewhere) = (logs.here, Vec::new(), Vec::new(), None);
+    let log = logs.here;
+    let edges = Vec::new();
+    let rows = Vec::new();
+    let elsewhere = None;
     let record = Record { settings, operations, log, watches, chain, faults, footprints, edges, rows, elsewhere };
     let record = record.divided(logs.elsewhere);
     let Ok(judgement) = tokio::task::spawn_blocking(move || judge(&record)).await else { return false };

@@ -102,7 +102,8 @@ pub(crate) fn clean(seed: u64, operations_each: usize) -> Record {
     simulation.beside();
     simulation.finish();
     let elsewhere = simulation.elsewhere().record(seed + 1);
-    let (chain, footprints) = (vec![], vec![]);
+    let chain = vec![];
+    let footprints = vec![];
     Record { elsewhere: Some(Box::new(Record { chain, footprints, ..elsewhere })), ..simulation.record(seed) }
 }
 
@@ -143,7 +144,8 @@ impl Simulation {
                 self.schema(slot, version % VERSIONS, unknown);
             }
             _ => {
-                let (mode, questions) = (self.any_mode(slot), vec!["memo:m#see@user:ann", "memo:m#see@user:bob"]);
+                let mode = self.any_mode(slot);
+                let questions = vec!["memo:m#see@user:ann", "memo:m#see@user:bob"];
                 self.check(slot, Workload::Schema, mode, &questions);
             }
         }
@@ -235,7 +237,8 @@ impl Simulation {
     fn swap(&mut self, slot: Slot) {
         let kind = ["seat", "team", "desk"][self.random.random_range(0..3)];
         let held: Vec<Relationship> = self.latest().2.list(kind, None).into_iter().collect();
-        let (mut one, mut other) = (held[0].clone(), held[1].clone());
+        let mut one = held[0].clone();
+        let mut other = held[1].clone();
         std::mem::swap(&mut one.subject, &mut other.subject);
         let updates = held.iter().cloned().map(Update::Delete).chain([Update::Touch(one), Update::Touch(other)]);
         let updates = updates.collect();
@@ -282,8 +285,10 @@ impl Simulation {
 
     fn enemy(&mut self, slot: Slot, second: bool) {
         let chain = self.chains.entry(slot.process).or_default().clone();
-        let (process, n) = (slot.process, chain.number);
-        let (document, folder) = (format!("document:p{process}-{n}"), format!("folder:p{process}-{n}"));
+        let process = slot.process;
+        let n = chain.number;
+        let document = format!("document:p{process}-{n}");
+        let folder = format!("folder:p{process}-{n}");
         let user = format!("user:p{process}-{n}");
         let workload = if second { Workload::EnemyB } else { Workload::EnemyA };
         let granted = Relationship::of(&format!("{}#viewer@{user}", if second { &document } else { &folder }));
@@ -463,8 +468,13 @@ impl Simulation {
         let chain = vec![sample(1, middle), sample(2, middle), sample(1, last), sample(2, last), sample(3, last)];
         self.operations.sort_by_key(|operation| operation.index);
         let footprints = ResourceUsage::of_a_quarter_of_an_hour();
-        let (settings, operations, log) = (settings(seed), self.operations, self.log);
-        let (faults, edges, rows, elsewhere) = (vec![], self.edges, self.rows, None);
+        let settings = settings(seed);
+        let operations = self.operations;
+        let log = self.log;
+        let faults = vec![];
+        let edges = self.edges;
+        let rows = self.rows;
+        let elsewhere = None;
         Record { settings, operations, log, watches, chain, faults, footprints, edges, rows, elsewhere }
     }
 }

@@ -93,7 +93,8 @@ impl RequireKey {
         headers: &HeaderMap,
         method: Option<&Method>,
     ) -> Result<KeyHolder, Status> {
-        let (mut known, mut known_token) = (None, None);
+        let mut known = None;
+        let mut known_token = None;
         let error = match self.keyring.admit(bearer(headers), needed_scope(headers, method)) {
             Ok(holder) if holder.stores.is_none() || method.is_some_and(Method::is_of_one_store) => {
                 let Err(error) = key_binding::admit(&holder.binding, method) else { return Ok(holder) };
@@ -155,9 +156,8 @@ impl Middleware<Body> for RequireKey {
             None => match self.begin(request.headers(), request.extensions(), method) {
                 Ok((called, admitted)) => {
                     called.put_into(request.extensions_mut());
-                    request = request.map(aborted_if_broken).map(|body| match is_stream {
-                        true => Body::new(body),
-                        false => Body::new(RequestBody::new(body, admitted.clone())),
+                    request = request.map(aborted_if_broken).map(|body| {
+                        if is_stream { Body::new(body) } else { Body::new(RequestBody::new(body, admitted.clone())) }
                     });
                     admitted
                 }

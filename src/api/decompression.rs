@@ -69,7 +69,8 @@ impl DecompressedBody {
     fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let Some((head, _)) = self.held.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let [kind, length @ ..] = *head;
-        let (length, most) = (u32::from_be_bytes(length) as usize, self.most);
+        let length = u32::from_be_bytes(length) as usize;
+        let most = self.most;
         if length > most {
             return Err(Status::out_of_range(format!("the message has {length} bytes; the limit is {most}")));
         }

@@ -96,7 +96,8 @@ pub(crate) fn parse_operation(text: &str) -> Result<u64, Error> {
 fn author(headers: &HeaderMap, key: Option<&str>) -> Result<Author, Error> {
     let reason = percent_encoding::percent_decode(single(headers, &REASON)?.unwrap_or_default());
     let reason = reason.decode_utf8().map_err(|_| invalid(&REASON, "it is not UTF-8; write % as %25"))?;
-    let (bytes, most) = (reason.len(), limits::WRITE_REASON_BYTES);
+    let bytes = reason.len();
+    let most = limits::WRITE_REASON_BYTES;
     if bytes > most {
         return Err(invalid(&REASON, format_args!("it has {bytes} bytes, but the limit is {most}; shorten it")));
     }

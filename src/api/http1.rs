@@ -58,7 +58,8 @@ pub(crate) async fn serve(
 }
 
 async fn serve_one(connection: Connection, router: Router, age: Option<Duration>, shutdown: CancellationToken) {
-    let (handle, begin) = (connection.handle().clone(), Instant::now());
+    let handle = connection.handle().clone();
+    let begin = Instant::now();
     let service = service_fn(|mut request: Request<Incoming>| {
         handle.asked();
         request.extensions_mut().insert(handle.clone());
@@ -173,7 +174,8 @@ mod tests {
         let address = bound.local_addr().expect("bound");
         let limits = ConnectionLimits { most: 1, most_from_one: None };
         let settings = ListenerSettings { name: "gateway", protocol: Protocol::Http1, limits, tls: None };
-        let (listener, shutdown) = (Listener::new(bound, settings).expect("bound"), CancellationToken::new());
+        let listener = Listener::new(bound, settings).expect("bound");
+        let shutdown = CancellationToken::new();
         let router = Router::new().route("/", get(|| async {}));
         let serving = tokio::spawn(serve(listener, router, Some(AGE), shutdown.clone()));
         let mut client = TcpStream::connect(address).await.expect("it listens");

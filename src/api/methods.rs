@@ -149,7 +149,8 @@ static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let describe = |service: &'static str, name: &'static str, scope| {
         let full_name = format!("{service}/{name}");
         let admits_types = key_binding::admits_types(service, name);
-        let (kind, checks) = (CallKind::of(name), Checks::of(name));
+        let kind = CallKind::of(name);
+        let checks = Checks::of(name);
         (format!("/{full_name}"), Method { full_name, service, name, scope, kind, admits_types, checks })
     };
     let rows = TABLE.iter();

@@ -87,10 +87,7 @@ where
     let span = span_of(&mut request);
     let named = RequestId::begin(&mut request);
     let answer = named.end(call(request));
-    let answer = match span.is_disabled() {
-        true => Either::Left(answer),
-        false => Either::Right(traced(span, answer)),
-    };
+    let answer = if span.is_disabled() { Either::Left(answer) } else { Either::Right(traced(span, answer)) };
     metered.end(answer)
 }
 

@@ -20,9 +20,11 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 
 /// The routes for monitoring `node`.
 pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<bool>) -> Router {
-    let (ready, asked) = (readiness.clone(), Arc::clone(&node));
+    let ready = readiness.clone();
+    let asked = Arc::clone(&node);
     let metrics = move || {
-        let (node, readiness) = (Arc::clone(&node), readiness.clone());
+        let node = Arc::clone(&node);
+        let readiness = readiness.clone();
         async move {
             let is_ready = *readiness.borrow();
             observe(node.as_ref(), is_ready).await;
@@ -30,11 +32,13 @@ pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<boo
         }
     };
     let readyz = move || {
-        let (node, is_ready) = (Arc::clone(&asked), *ready.borrow());
+        let node = Arc::clone(&asked);
+        let is_ready = *ready.borrow();
         async move {
-            let (code, mut text) = match is_ready {
-                true => (StatusCode::OK, "ready\n".to_owned()),
-                false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned()),
+            let (code, mut text) = if is_ready {
+                (StatusCode::OK, "ready\n".to_owned())
+            } else {
+                (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned())
             };
             for warning in node.status().await.map(|status| status.warnings).unwrap_or_default() {
                 text.push_str(&format!("warning: {}\n", warning.text));

@@ -45,7 +45,8 @@ impl KeyServices {
 
     fn routes(&self, key: &RequireKey) -> Routes {
         let make = || {
-            let (services, cluster) = (Arc::clone(&self.services), Arc::clone(&self.cluster));
+            let services = Arc::clone(&self.services);
+            let cluster = Arc::clone(&self.cluster);
             let api = ApiServices { services, cluster, audit: None };
             server::with_services(Routes::default(), api, key).prepare()
         };

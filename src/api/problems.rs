@@ -85,7 +85,9 @@ impl ProblemKind {
 
     fn of_cluster(self, message: impl Into<String>) -> Problem {
         let (code, section, critical) = self.facts();
-        let (code, message, runbook) = (code.to_owned(), message.into(), runbook(section));
+        let code = code.to_owned();
+        let message = message.into();
+        let runbook = runbook(section);
         Problem { code, node_id: None, message, runbook, critical, warning: String::new() }
     }
 
@@ -166,7 +168,9 @@ pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
         let mut later = answers[at + 1..].iter();
         let other =
             later.find(|other| one.applied_index == other.applied_index && one.state_hash != other.state_hash)?;
-        let (first, second, index) = (one.node_id, other.node_id, one.applied_index);
+        let first = one.node_id;
+        let second = other.node_id;
+        let index = one.applied_index;
         Some(format!("nodes {first} and {second} have different data at log index {index}"))
     })
 }
@@ -280,7 +284,8 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_named_and_nothing_else() {
-        let (leader, follower) = (|| Some(said(1, State::Leader)), |id| Some(said(id, State::Follower)));
+        let leader = || Some(said(1, State::Leader));
+        let follower = |id| Some(said(id, State::Follower));
         let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..said(3, State::Follower) });
         let differs = || Some(StatusResponse { state_hash: "other".to_owned(), ..said(3, State::Follower) });
         let empty = || Some(StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() });

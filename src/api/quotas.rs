@@ -317,8 +317,8 @@ mod tests {
     fn a_key_and_the_node_are_bounded_each_and_operators_get_through() {
         let two = RateLimits { concurrent: NonZeroU32::new(2), ..RateLimits::default() };
         let quotas = Quotas::new(RequestLimits { node: two, store: RateLimits::default(), watches: 1 });
-        let (bounded, free) =
-            (holder(RateLimits { concurrent: NonZeroU32::new(1), ..two }), holder(RateLimits::default()));
+        let bounded = holder(RateLimits { concurrent: NonZeroU32::new(1), ..two });
+        let free = holder(RateLimits::default());
         let first = begin(&quotas, &bounded, CHECK).expect("room");
         let error = begin(&quotas, &bounded, CHECK).expect_err("one at a time");
         assert!(error.code == ErrorCode::ResourceExhausted && error.message.contains("billing"), "{error:?}");

@@ -137,7 +137,9 @@ mod tests {
     async fn bodies_take_memory_until_their_requests_end() {
         let quotas = Quotas::default();
         let one = limits::GRPC_BODIES_BYTES / 2;
-        let (first, second, third) = (admitted(&quotas), admitted(&quotas), admitted(&quotas));
+        let first = admitted(&quotas);
+        let second = admitted(&quotas);
+        let third = admitted(&quotas);
         for of in [&first, &second] {
             RequestBody::new(pieces(1024, one / 1024), of.clone()).collect().await.expect("room");
         }

@@ -33,7 +33,9 @@ pub(crate) enum S2Error {
 
 /// Decompresses `stream`, if its content has at most `most` bytes.
 pub(crate) fn decompress(stream: &[u8], most: usize) -> Result<Vec<u8>, S2Error> {
-    let (mut rest, mut into, mut begun) = (stream, Vec::new(), false);
+    let mut rest = stream;
+    let mut into = Vec::new();
+    let mut begun = false;
     while !rest.is_empty() {
         let (kind, content) = chunk(&mut rest)?;
         match kind {

@@ -174,7 +174,8 @@ pub(crate) async fn serve_routes(
     routes: impl FnOnce(ApiServices, RequireKey, HealthReporter) -> Result<Served, ServeError>,
 ) -> Result<(), ServeError> {
     let reporter = HealthReporter::new();
-    let (observed, readiness) = (Arc::clone(&api.cluster), api.services.readiness());
+    let observed = Arc::clone(&api.cluster);
+    let readiness = api.services.readiness();
     let reporting = report_health(reporter.clone(), api.services.readiness(), shutdown.clone());
     let meta = ResponseMeta::new(Arc::clone(&api.cluster));
     let recorder = Recorder::new(api.audit.clone(), Arc::clone(&api.cluster));
@@ -236,7 +237,8 @@ pub(crate) fn routes(api: ApiServices, key: RequireKey, reporter: HealthReporter
     let health = HealthServer::new(HealthService::from_health_reporter(reporter))
         .max_decoding_message_size(OPEN_MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
-    let (newer, older) = (reflection().build_v1()?, reflection().build_v1alpha()?);
+    let newer = reflection().build_v1()?;
+    let older = reflection().build_v1alpha()?;
     let newer = newer.max_decoding_message_size(OPEN_MESSAGE_BYTES).accept_compressed(CompressionEncoding::Gzip);
     let older = older.max_decoding_message_size(OPEN_MESSAGE_BYTES).accept_compressed(CompressionEncoding::Gzip);
     let open = Routes::new(accepting_s2(health, OPEN_MESSAGE_BYTES))
@@ -247,7 +249,8 @@ pub(crate) fn routes(api: ApiServices, key: RequireKey, reporter: HealthReporter
 
 /// Adds the services that require a key to `open`.
 pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) -> Routes {
-    let (permissions, openfga) = (permissions(&api.services, key), openfga(&api.services, key));
+    let permissions = permissions(&api.services, key);
+    let openfga = openfga(&api.services, key);
     let schema = SchemaServiceServer::new(Schema::new(Arc::clone(&api.services)))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)

@@ -198,7 +198,8 @@ mod tests {
             let created = services.create_store(call(), name, Language::Spicedb).await.expect("a new name");
             ids.push(created.store.ulid.to_string());
         }
-        let (one, two) = (ids[0].as_str(), ids[1].as_str());
+        let one = ids[0].as_str();
+        let two = ids[1].as_str();
         use ErrorCode::{InvalidArgument, ScopeMissing, UnknownStore};
         /// The named stores, the stores that the key is bound to, and the expected result.
         type Case<'a> = (&'a [&'a str], Option<&'a [&'a str]>, Result<&'a str, ErrorCode>);

@@ -62,7 +62,8 @@ impl ClusterAdmin for TestAdmin {
         join_as: JoinAs,
     ) -> BoxFuture<'_, Result<BoxStream<'static, Result<JoinProgress, Error>>, Error>> {
         let report = |stage| {
-            let (applied, target) = (Revision::new(1), Revision::new(2));
+            let applied = Revision::new(1);
+            let target = Revision::new(2);
             Ok(JoinProgress { stage, node_id: 2, applied, target, leader_id: Some(1), snapshot: None })
         };
         let goal = if join_as == JoinAs::Learner { JoinStage::Learner } else { JoinStage::Voter };
@@ -239,7 +240,8 @@ async fn read(
 #[tokio::test]
 async fn a_session_from_schema_to_deletion() {
     let (_, server) = Server::member().await;
-    let (mut schema, mut client) = (server.schema(), server.permissions(Some(KEY)));
+    let mut schema = server.schema();
+    let mut client = server.permissions(Some(KEY));
 
     let none = schema.read_schema(wire::ReadSchemaRequest {}).await.expect_err("none yet");
     assert_eq!(none.code(), Code::NotFound);
@@ -295,7 +297,8 @@ async fn a_session_from_schema_to_deletion() {
 #[tokio::test]
 async fn errors_carry_the_reasons_that_clients_branch_on() {
     let (_, server) = Server::member().await;
-    let (mut schema, mut client) = (server.schema(), server.permissions(Some(KEY)));
+    let mut schema = server.schema();
+    let mut client = server.permissions(Some(KEY));
     let write_schema = |text: &str| wire::WriteSchemaRequest { schema: text.to_owned() };
     schema.write_schema(write_schema(SCHEMA)).await.expect("valid");
     client.write_relationships(write(Operation::Create, "document:1", "viewer", "user:a")).await.expect("valid");

@@ -40,10 +40,7 @@ impl Collector {
             assert!(record.time_unix_nano > 0);
             let body = record.body.and_then(|body| body.string_value).expect("a text");
             let line: Value = serde_json::from_str(&body).expect("JSON");
-            match line["request_id"] == "odd" {
-                true => rejected_log_records += 1,
-                false => state.lines.push(line),
-            }
+            if line["request_id"] == "odd" { rejected_log_records += 1 } else { state.lines.push(line) }
         }
         let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records, error_message: String::new() });
         Ok(ExportLogsServiceResponse { partial_success })
@@ -89,18 +86,21 @@ fn line(kind: Kind, request_id: &str) -> [Line; 1] {
 
 #[tokio::test]
 async fn a_collector_that_is_away_costs_the_file_nothing_and_learns_what_it_missed() {
-    let (collector, folder) = (Collector::default(), tempfile::tempdir().expect("a folder"));
+    let collector = Collector::default();
+    let folder = tempfile::tempdir().expect("a folder");
     collector.0.lock().error = Some(Code::Unavailable);
     let path = folder.path().join("audit.log");
     let options = AuditOptions { collector: collector.start().await, ..AuditOptions::of_file(path.clone()) };
     let log = AuditLog::open(options).expect("it opens");
     // Each change waits for the file, so its queue never fills.
-    let (rounds, reads) = (QUEUE_CALLS as u64 / 500, 499);
+    let rounds = QUEUE_CALLS as u64 / 500;
+    let reads = 499;
     for _ in 0..rounds {
         (0..reads).for_each(|_| log.write_later(None, &line(Kind::Read, "read")));
         log.write(None, &line(Kind::Change, "change")).await.expect("it is not required");
     }
-    let (sent, lost) = (rounds * (reads + 1), log.metrics().collector.lost.get());
+    let sent = rounds * (reads + 1);
+    let lost = log.metrics().collector.lost.get();
     assert!(lost > 0);
     collector.0.lock().error = None;
     collector.has((sent - lost, lost)).await;

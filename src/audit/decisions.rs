@@ -65,8 +65,10 @@ impl Questions {
 
 impl Decisions {
     pub(crate) fn new(policy: Arc<AuditPolicy>, is_sampled: bool, is_bulk: bool) -> Self {
-        let (all, denied) = (Questions::default(), Questions::default());
-        let (chosen, brought) = (Vec::new(), Vec::new());
+        let all = Questions::default();
+        let denied = Questions::default();
+        let chosen = Vec::new();
+        let brought = Vec::new();
         Self { policy, is_sampled, is_bulk, count: 0, chosen, all, denied, context: None, brought }
     }
 
@@ -88,7 +90,8 @@ impl Decisions {
             self.all.add(item, answer);
         }
         if self.policy.types.contains(item.resource.object_type.as_str()) {
-            let (question, context) = (question_text(item), context());
+            let question = question_text(item);
+            let context = context();
             self.chosen.push(Chosen { question, answer, context, path: None, is_path_whole: !is_allowed });
             return is_allowed.then(|| self.chosen.len() - 1);
         }

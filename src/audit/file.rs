@@ -201,7 +201,8 @@ mod tests {
     #[test]
     fn a_file_that_was_moved_away_is_begun_anew_and_half_a_line_stays_alone() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (path, moved) = (folder.path().join("audit.log"), folder.path().join("moved"));
+        let path = folder.path().join("audit.log");
+        let moved = folder.path().join("moved");
         fs::write(&path, "whole\nhal").expect("writable");
         let mut lines = file(&path, 0, 0);
         lines.append(b"next\n").expect("room");

@@ -231,7 +231,8 @@ fn rfc3339<S: Serializer>(time: &Timestamp, to: S) -> Result<S::Ok, S::Error> {
 
 /// The line that says what an output of the process `instance` has missed, with its line break.
 pub(crate) fn gap(instance: &str, lost: u64, suppressed: u64) -> Vec<u8> {
-    let (time, instance) = (Timestamp::now(), Value::from(instance));
+    let time = Timestamp::now();
+    let instance = Value::from(instance);
     let line =
         format!(r#"{{"time":"{time:.6}","kind":"gap","instance":{instance},"lost":{lost},"suppressed":{suppressed}}}"#);
     (line + "\n").into_bytes()

@@ -181,7 +181,8 @@ impl AuditLog {
 
     /// Encodes and counts the lines of a call, and gives the second output its copy.
     fn encode(&self, lines: &[Line]) -> Option<CallLines> {
-        let (kind, count): (Kind, u64) = (lines.first()?.kind, lines.len() as u64);
+        let kind: Kind = lines.first()?.kind;
+        let count: u64 = lines.len() as u64;
         self.metrics.count(kind, count);
         let bytes = lines.iter().map(Line::to_bytes).collect::<Vec<_>>().concat();
         let lines = CallLines { kind, count, bytes: bytes.into() };
@@ -288,7 +289,8 @@ mod tests {
     #[tokio::test]
     async fn what_waited_is_written_once_it_can_be() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+        let home = folder.path().join("home");
+        let away = folder.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), true);
@@ -324,7 +326,8 @@ mod tests {
     #[tokio::test]
     async fn every_line_is_in_the_file_or_counted_there() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+        let home = folder.path().join("home");
+        let away = folder.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), false);
@@ -334,7 +337,8 @@ mod tests {
         (0..sent).for_each(|_| audit_log.write_later(None, &[line(Kind::Read, "read")]));
         let refused = (0..100_000).filter(|_| !audit_log.admits_denial()).count() as u64;
         std::fs::rename(&away, &home).expect("writable");
-        let (lost, deadline) = (audit_log.metrics.file.lost.get(), Instant::now() + Duration::from_secs(20));
+        let lost = audit_log.metrics.file.lost.get();
+        let deadline = Instant::now() + Duration::from_secs(20);
         assert!(lost > 0 && refused > 0 && audit_log.metrics.suppressed.get() == refused);
         // Nothing more is sent, and nobody flushes: the writer says it by itself.
         let is_told = || std::fs::read_to_string(&path).is_ok_and(|text| text.contains("gap") && text.ends_with('\n'));

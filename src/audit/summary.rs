@@ -81,7 +81,8 @@ pub(crate) fn part_of(count: u64, name: &str, items: Value, shown: usize) -> Val
 
 /// The values of a context that may appear, if it has any.
 pub(crate) fn values(context: &CaveatContext, allowed: &NameSet) -> Option<Value> {
-    let (mut shown, mut bytes) = (Map::new(), 0);
+    let mut shown = Map::new();
+    let mut bytes = 0;
     for (name, value) in context.iter().filter(|(name, _)| allowed.contains(name)) {
         let size = name.len() + value.to_string().len();
         if bytes + size > VALUES_BYTES {

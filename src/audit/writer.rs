@@ -124,7 +124,8 @@ impl WriterStatus {
 
     /// Logs that the process ends before the writer has.
     pub(crate) fn abandon(&self) {
-        let (output, bytes) = (self.output, self.waiting_bytes.load(Ordering::Acquire));
+        let output = self.output;
+        let bytes = self.waiting_bytes.load(Ordering::Acquire);
         let lost_before = self.lost.load(Ordering::Acquire);
         tracing::error!(target: LOG_TARGET, output = output, bytes, lost_before, "the audit log could not be finished; its last lines are lost");
     }
@@ -149,7 +150,9 @@ impl Writer {
             if taken == Ok(0) {
                 return;
             }
-            let (mut lines, mut waiting, mut flushing) = (Vec::new(), Vec::new(), Vec::new());
+            let mut lines = Vec::new();
+            let mut waiting = Vec::new();
+            let mut flushing = Vec::new();
             for entry in entries.drain(..) {
                 match entry {
                     Entry::Lines(more, waiter) => {
@@ -210,8 +213,8 @@ impl Writer {
 
     /// Writes how much is missing, if anything is. Returns whether the output knows of all that it has missed.
     async fn write_gap(&mut self) -> bool {
-        let (lost, suppressed) =
-            (self.status.lost.load(Ordering::Acquire), self.status.suppressed.load(Ordering::Acquire));
+        let lost = self.status.lost.load(Ordering::Acquire);
+        let suppressed = self.status.suppressed.load(Ordering::Acquire);
         // Without a line, this only ends the `failing` that a caller has set who did not wait for the last write.
         let line = if lost == 0 && suppressed == 0 { Vec::new() } else { gap(&self.instance, lost, suppressed) };
         let is_written = self.attempt(&line).await.is_ok();

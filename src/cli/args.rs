@@ -329,7 +329,8 @@ mod tests {
 
     /// Splits a command as a shell does: a quoted text is one word.
     fn words(command: &str) -> Vec<String> {
-        let (mut words, mut is_quoted) = (vec![String::new()], false);
+        let mut words = vec![String::new()];
+        let mut is_quoted = false;
         for character in command.chars() {
             match character {
                 '\'' => is_quoted = !is_quoted,

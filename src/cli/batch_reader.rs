@@ -102,7 +102,10 @@ impl<S: Records<Item = T>, T: Line> Iterator for Batches<S, T> {
             return None;
         }
         let mut places = HashMap::new();
-        let (mut items, mut lines, mut repeated, mut first_line) = (Vec::new(), Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut lines = Vec::new();
+        let mut repeated = 0;
+        let mut first_line = 0;
         while items.len() < self.size {
             match self.records.next() {
                 Ok(Some((line, item))) => {
@@ -156,7 +159,8 @@ mod tests {
     type Read = (Vec<String>, u64, u64);
 
     fn batches(text: &[u8], size: usize, repeats: Duplicates, skip: u64) -> (Vec<Read>, Option<String>) {
-        let (mut good, mut bad) = (Vec::new(), None);
+        let mut good = Vec::new();
+        let mut bad = None;
         for batch in Batches::<_, TupleKey>::new(text, size, repeats, skip) {
             match batch {
                 Ok(batch) => {

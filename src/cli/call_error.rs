@@ -287,9 +287,8 @@ impl CallError {
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        let reason = error.reason().unwrap_or_else(|| match error.outcome_unknown() {
-            true => "OUTCOME_UNKNOWN".to_owned(),
-            false => code_name(error.status.code()),
+        let reason = error.reason().unwrap_or_else(|| {
+            if error.outcome_unknown() { "OUTCOME_UNKNOWN".to_owned() } else { code_name(error.status.code()) }
         });
         Self::explaining(error).because(reason)
     }

@@ -547,7 +547,8 @@ impl Connection {
         let until = Instant::now() + self.timeout.min(DEFAULT_TIMEOUT);
         let mut refusals = Refusals::default();
         loop {
-            let (first, mut silent) = (self.preferred.load(Ordering::Relaxed), Vec::new());
+            let first = self.preferred.load(Ordering::Relaxed);
+            let mut silent = Vec::new();
             for offset in 0..self.nodes.len() {
                 let at = (first + offset) % self.nodes.len();
                 match self.nodes[at].meet(effect, HEALTH_TIMEOUT.min(self.timeout)).await {

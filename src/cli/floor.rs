@@ -166,7 +166,8 @@ pub(super) async fn change(
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     for _ in 0..ATTEMPTS {
         let current = read(&cluster).await?;
-        let (version, read_at) = (current.version, current.read_at.clone());
+        let version = current.version;
+        let read_at = current.read_at.clone();
         let before = by_type(current)?;
         let mut floors = before.clone();
         change(&mut floors);

@@ -66,7 +66,8 @@ fn over_lines(command: &str) -> String {
     if width(command) <= COLUMNS || !command.starts_with(' ') {
         return command.to_owned();
     }
-    let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
+    let mut words = Vec::<String>::new();
+    let mut is_quoted = false;
     for part in command.split_inclusive(' ') {
         // An option stays on one line with its value.
         let waits = |word: &str| word.starts_with("--") && !word.trim_end().contains(' ') && !part.starts_with('-');
@@ -76,7 +77,8 @@ fn over_lines(command: &str) -> String {
         }
         is_quoted ^= part.matches('\'').count() % 2 == 1;
     }
-    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut line = String::new();
     for word in words {
         // Leave space for the backslash that continues the command.
         if width(&line) + width(word.trim_end()) + " \\".len() > COLUMNS && !line.trim().is_empty() {
@@ -151,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_command_that_is_too_wide_can_still_be_pasted() {
-        let (one, two) = ("x".repeat(35), "y".repeat(35));
+        let one = "x".repeat(35);
+        let two = "y".repeat(35);
         let more = "z".repeat(10);
         assert_eq!(
             examples(&[&format!("  quorate a {one} {two} {more}")]),

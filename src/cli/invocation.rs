@@ -259,7 +259,8 @@ mod tests {
             ("quorate shema read", "'schema'"),
             ("quorate permission check view doc:1 user:a", "`quorate permission check doc:1 view user:a`"),
         ] {
-            let (mut command, words) = (Cli::command(), words(line));
+            let mut command = Cli::command();
+            let words = words(line);
             let error = command.try_get_matches_from_mut(&words).expect_err("a mistake");
             let told = directed(error, &command, &words).render().to_string();
             assert!(told.contains(expected), "{told}");

@@ -65,7 +65,8 @@ impl PastArgs {
             None => None,
         };
         let connection = backup.as_ref().map_or_else(|| connection.clone(), |backup| backup.connect(connection));
-        let (is_declared, is_told) = (AtomicBool::new(true), AtomicBool::new(false));
+        let is_declared = AtomicBool::new(true);
+        let is_told = AtomicBool::new(false);
         Ok(connection.about_past(Arc::new(PastQuestion { at: self.at, is_declared, is_told, _backup: backup })))
     }
 }
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn an_answer_counts_only_if_it_is_about_the_same_past() {
-        let (time, other) = ("1970-01-01T00:00:01.5Z", "1970-01-01T00:00:02Z");
+        let time = "1970-01-01T00:00:01.5Z";
+        let other = "1970-01-01T00:00:02Z";
         type Case<'a> = (Option<u64>, bool, &'a [(&'static str, &'a str)], bool);
         let cases: &[Case<'_>] = &[
             (Some(1500), true, &[(AT, time), (PAST, "true")], true),
@@ -152,7 +154,8 @@ mod tests {
             (Some(1500), true, &[(AT, other), (PAST, "true")], false),
         ];
         for (at, is_declared, said, counts) in cases {
-            let (is_declared, is_told) = (AtomicBool::new(*is_declared), AtomicBool::new(true));
+            let is_declared = AtomicBool::new(*is_declared);
+            let is_told = AtomicBool::new(true);
             let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_told, _backup: None };
             let mut answer = Response::new(());
             for (name, value) in *said {

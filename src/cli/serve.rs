@@ -116,7 +116,8 @@ fn end_after_grace() {
 /// Stops cleanly at the first signal, and at once at the second, which comes from someone who does not want to wait.
 pub(super) fn stop_on_signals(shutdown: &CancellationToken) -> Result<(), Failure> {
     let watch = |kind| signal(kind).map_err(|error| Failure::new(format!("cannot watch for signals: {error}")));
-    let (mut interrupt, mut terminate) = (watch(SignalKind::interrupt())?, watch(SignalKind::terminate())?);
+    let mut interrupt = watch(SignalKind::interrupt())?;
+    let mut terminate = watch(SignalKind::terminate())?;
     let shutdown = shutdown.clone();
     tokio::spawn(async move {
         let mut asked = false;

@@ -102,7 +102,8 @@ fn load(paths: &[PathBuf]) -> Result<Vec<StoreData>, Failure> {
         })?;
         files.push((path.clone(), text));
     }
-    let (environment, mut warnings) = (Environment { files: &Disk, now: wall_clock(), waiter: None }, Vec::new());
+    let environment = Environment { files: &Disk, now: wall_clock(), waiter: None };
+    let mut warnings = Vec::new();
     let data = store_data(&environment, &files, &mut warnings).map_err(refuse)?;
     for warning in &warnings {
         note(format_args!("warning: {}", line(warning)));

@@ -198,7 +198,8 @@ fn may_have_display_name(store: &Store) -> bool {
 
 /// The display names of those of `stores` that have one, by id.
 async fn display_names(cluster: &Connection, stores: &[Store]) -> Result<HashMap<String, String>, Failure> {
-    let (mut names, mut token) = (HashMap::new(), String::new());
+    let mut names = HashMap::new();
+    let mut token = String::new();
     // The API calls a store without a display name by its unique name.
     let unique: HashMap<&str, &str> = stores
         .iter()

@@ -196,7 +196,8 @@ async fn resume(connection: &ConnectionArgs, target: TargetArgs) -> Result<Exit,
 }
 
 async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Failure> {
-    let (cluster, mut output) = (connection.open(DEFAULT_TIMEOUT)?, Output::new());
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let mut output = Output::new();
     let mut request = ListSuspensionsRequest { all_stores, page_token: String::new() };
     let mut rows = table(&["SUBJECT", "STORE", "SINCE", "UNTIL", "KEY", "ORIGIN", "REASON"]);
     loop {
@@ -208,7 +209,8 @@ async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Fai
             }
             let Suspension { subject, store, origin, key, reason, since, until, index: _ } = suspension;
             let or = |text: String, empty: &str| if text.is_empty() { empty.to_owned() } else { text };
-            let (since, until) = (time(since).unwrap_or_default(), time(until).unwrap_or_else(|| "-".to_owned()));
+            let since = time(since).unwrap_or_default();
+            let until = time(until).unwrap_or_else(|| "-".to_owned());
             rows.add_row([
                 wire_object_to_text(subject),
                 or(store, "(all)"),
@@ -260,7 +262,9 @@ mod tests {
     fn an_end_is_a_time_with_a_zone_or_a_time_from_now() {
         assert_eq!(parse_until("2026-12-01T11:00:00+01:00").unwrap().to_string(), "2026-12-01T10:00:00Z");
         for (text, seconds) in [("90s", 90), ("30m", 1800), ("12h", 43_200), ("7d", 604_800)] {
-            let (before, until, after) = (Timestamp::now(), parse_until(text).unwrap(), Timestamp::now());
+            let before = Timestamp::now();
+            let until = parse_until(text).unwrap();
+            let after = Timestamp::now();
             assert!((before.as_second()..=after.as_second()).contains(&(until.as_second() - seconds)), "{text}");
         }
         for wrong in ["", "7", "0s", "-1h", "tomorrow", "2026-12-01", "2026-12-01T10:00:00"] {

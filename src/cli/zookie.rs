@@ -145,7 +145,9 @@ impl ZookieState {
     }
 
     fn to_text(self, zookie: &Zookie, said: &StatusResponse) -> String {
-        let (node, applied, committed) = (said.node_id, said.applied_index, said.committed_index);
+        let node = said.node_id;
+        let applied = said.applied_index;
+        let committed = said.committed_index;
         let ahead = |of: u64| zookie.revision.index().saturating_sub(of);
         match self {
             Self::Waiting => "the node is new: it has not joined a cluster yet".to_owned(),

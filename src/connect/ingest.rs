@@ -116,7 +116,8 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
 
     /// Reports waiting and failed rows from time to time; at once, if more have failed.
     pub(crate) fn tell_of_unapplied(&mut self) {
-        let (parked, dead) = (self.hold.counts().parked, self.hold.counts().dead);
+        let parked = self.hold.counts().parked;
+        let dead = self.hold.counts().dead;
         let (told, at) = self.told;
         if (parked, dead) != (0, 0) && (dead > told || at.is_none_or(|at| at.elapsed() > TELL_PAUSE)) {
             (self.tell)(ConnectorEvent::Unapplied { source: self.source.name().to_owned(), parked, dead });

@@ -170,7 +170,8 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
     }
 
     async fn ingest(&self, request: wire::IngestRequest) -> ClusterResult<wire::IngestResponse> {
-        let (metrics, rows) = (&self.metrics, request.changes.len() as u64);
+        let metrics = &self.metrics;
+        let rows = request.changes.len() as u64;
         let progress = request.progress.as_ref().map(|progress| (progress.behind, !progress.trouble.is_empty()));
         let answer = self.cluster.ingest(request).await?;
         if let Some(ingest_response::Result::Stored(stored)) = &answer.result {
@@ -263,7 +264,8 @@ pub(crate) mod tests {
 
     #[test]
     fn waiting_for_another_connector_is_no_failure_but_what_comes_then_is() {
-        let (metrics, trouble) = (ConnectorMetrics::new("crm"), ConnectorEvent::Trouble(String::new()));
+        let metrics = ConnectorMetrics::new("crm");
+        let trouble = ConnectorEvent::Trouble(String::new());
         let held = open_source_response::Result::Held(Default::default());
         metrics.opened(&wire::OpenSourceResponse { result: Some(held) });
         metrics.observe(&trouble);

@@ -58,7 +58,8 @@ pub(crate) async fn persist<F: Connector, C: ConnectorApi>(
     stop: &CancellationToken,
 ) -> Result<(), ConnectorError> {
     let mut pause = FIRST_PAUSE;
-    let (mut has_worked, mut is_registered) = (false, false);
+    let mut has_worked = false;
+    let mut is_registered = false;
     loop {
         let since = Instant::now();
         let mut progress = AttemptProgress { is_registered, ..AttemptProgress::default() };
@@ -139,11 +140,14 @@ pub async fn report<C: ConnectorApi>(cluster: &C, claim: &SourceClaim, trouble: 
 async fn note<C: ConnectorApi>(cluster: &C, claim: &SourceClaim, trouble: &str) -> Option<()> {
     let listed = cluster.list(wire::ListSourcesRequest { source: claim.source.clone() }).await.ok()?;
     let known = listed.sources.into_iter().next()?;
-    let (is_ours, progress) = (known.held && known.holder == claim.holder, known.progress.unwrap_or_default());
+    let is_ours = known.held && known.holder == claim.holder;
+    let progress = known.progress.unwrap_or_default();
     if !is_ours && (known.held || progress.trouble == trouble) {
         return None;
     }
-    let (source, holder, position) = (claim.source.clone(), claim.holder.clone(), known.position);
+    let source = claim.source.clone();
+    let holder = claim.holder.clone();
+    let position = known.position;
     let epoch = if is_ours {
         known.epoch
     } else {

@@ -133,7 +133,8 @@ impl RowKey {
     /// The values that it was made of; `None` if it was cut.
     #[must_use]
     pub fn parts(&self) -> Option<Vec<String>> {
-        let (mut parts, mut part) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut part = String::new();
         let mut characters = self.0.chars();
         while let Some(character) = characters.next() {
             match character {
@@ -225,7 +226,8 @@ pub(super) fn elements(kind: ElementKind, text: &str) -> Result<(Vec<Json>, bool
     // Bounds that do not begin at 1 stand in front: `[0:1]={a,b}`.
     let broken = || format!("{text:?} is not an array");
     let mut rest = text.find('{').map(|begin| &text[begin..]).ok_or_else(broken)?;
-    let (mut elements, mut lacks_one) = (Vec::new(), false);
+    let mut elements = Vec::new();
+    let mut lacks_one = false;
     while let Some(first) = rest.chars().next() {
         rest = match first {
             '{' | '}' | ',' => &rest[1..],
@@ -260,7 +262,8 @@ fn element_json(kind: ElementKind, text: &str) -> Result<Json, String> {
 
 /// The text up to the next quote, where a backslash stands before each character that counts as such, and the rest.
 fn quoted(text: &str) -> Option<(String, &str)> {
-    let (mut element, mut characters) = (String::new(), text.char_indices());
+    let mut element = String::new();
+    let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
             '"' => return Some((element, &text[at + 1..])),

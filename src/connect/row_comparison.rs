@@ -137,7 +137,8 @@ mod tests {
             content: content.to_vec(),
             ..wire::SourceRow::default()
         };
-        let (gone, waits) = (|| Change::Gone(wire::RowGone {}), || Change::Waits(wire::RowWaits::default()));
+        let gone = || Change::Gone(wire::RowGone {});
+        let waits = || Change::Waits(wire::RowWaits::default());
         let fails = || Change::Fails(wire::RowFails::default());
         use wire::RowState::{Applied, Dead, Parked, ParkedForSchema};
         for (change, row, found) in [

@@ -134,7 +134,7 @@ impl RowLookups {
             let matters = match &change.state {
                 State::Present { table, values } => {
                     if !table.lookups().is_empty() {
-                        changed.insert(self.remember((at, key), table, values, change.version));
+                        changed.insert(self.remember(at, key, table, values, change.version));
                     }
                     if table.is_looked_up() {
                         let found = Packed::new(self.bound(table), table, values);
@@ -203,7 +203,9 @@ impl RowLookups {
     /// The number of this table; adds it if it is new.
     fn table(&mut self, name: &TableName) -> usize {
         self.tables.iter().position(|table| table.name == *name).unwrap_or_else(|| {
-            let (found, rows, by) = (HashMap::new(), HashMap::new(), HashMap::new());
+            let found = HashMap::new();
+            let rows = HashMap::new();
+            let by = HashMap::new();
             self.tables.push(Linked { name: name.clone(), found, rows, by });
             self.tables.len() - 1
         })
@@ -220,7 +222,8 @@ impl RowLookups {
     /// Remembers a row that has lookups, and returns its number.
     fn remember(
         &mut self,
-        (at, key): (usize, &RowKey),
+        at: usize,
+        key: &RowKey,
         table: &Arc<BoundTable>,
         values: &[ColumnValue],
         version: RowVersion,
@@ -267,7 +270,8 @@ impl RowLookups {
         values: &[ColumnValue],
         unknown: &ColumnValue,
     ) -> (Vec<ColumnValue>, Option<String>) {
-        let (mut all, mut missing) = (values.to_vec(), None);
+        let mut all = values.to_vec();
+        let mut missing = None;
         for lookup in table.lookups() {
             let Some(key) = values.get(lookup.by).and_then(ColumnValue::text) else {
                 all.push(ColumnValue::Null);

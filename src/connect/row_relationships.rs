@@ -131,7 +131,8 @@ pub(crate) fn stored(table: &Arc<BoundTable>, row: &wire::SourceRow) -> (TableNa
 #[must_use]
 pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
     let mut calls = vec![Vec::new()];
-    let (mut texts, mut bytes) = (0, 0);
+    let mut texts = 0;
+    let mut bytes = 0;
     for change in changes {
         let more = (text_bytes(&change), change.encoded_len());
         let last = calls.last_mut().expect("there is one from the start");

@@ -222,7 +222,9 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
 
     /// Begins to send all rows again, starting at `position`.
     pub async fn begin_reconcile(&mut self, position: Vec<u8>) -> Result<(), ConnectorError> {
-        let (source, epoch, holder) = (self.source.clone(), self.epoch, self.holder.clone());
+        let source = self.source.clone();
+        let epoch = self.epoch;
+        let holder = self.holder.clone();
         self.findings.unconfirmed = 0;
         let request = wire::BeginReconcileRequest { source, epoch, holder, position: position.clone() };
         match self.cluster.begin_reconcile(request).await?.result {
@@ -242,7 +244,9 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         confirmed: bool,
         cursor: &mut Vec<u8>,
     ) -> Result<SweepResult, ConnectorError> {
-        let (source, epoch, holder) = (self.source.clone(), self.epoch, self.holder.clone());
+        let source = self.source.clone();
+        let epoch = self.epoch;
+        let holder = self.holder.clone();
         let request =
             wire::SweepRequest { source, epoch, holder, version, share: 0, confirmed, cursor: cursor.clone() };
         match self.cluster.sweep(request).await?.result {

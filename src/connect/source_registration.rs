@@ -61,12 +61,13 @@ pub(crate) async fn register_again<C: ConnectorApi>(
     let owned = known.map(|known| known.relations.iter().map(name).collect::<BTreeSet<String>>());
     if owned.as_ref() != Some(&wanted) {
         cluster.register(wire::RegisterSourceRequest { source, relations }).await.map_err(|error| {
-            match error.is_transient {
-                true => ConnectorError::from(error),
-                false => ConnectorError::Setup(format!(
+            if error.is_transient {
+                ConnectorError::from(error)
+            } else {
+                ConnectorError::Setup(format!(
                     "the source cannot be given {}: {error}",
                     wanted.into_iter().collect::<Vec<_>>().join(", ")
-                )),
+                ))
             }
         })?;
     }

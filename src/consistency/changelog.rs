@@ -87,7 +87,8 @@ impl ReplicaChanges {
     }
 
     fn read(&self, id: StoreId, after: Revision, through: Revision, most: usize) -> Result<Changes, Error> {
-        let (mut records, mut updates) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut updates = 0;
         let mut cut = false;
         self.store.changes(id, after, through, &mut |at, record| {
             cut = records.len() == most || updates >= KEPT_UPDATES;
@@ -108,7 +109,8 @@ impl ReplicaChanges {
 
 impl ChangeSource for ReplicaChanges {
     fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
-        let (mut applied, mut removed) = (self.applied.clone(), self.removed.clone());
+        let mut applied = self.applied.clone();
+        let mut removed = self.removed.clone();
         async move {
             let stopping = |_| Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one");
             tokio::select! {
@@ -282,14 +284,16 @@ mod tests {
         let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key) };
         let store = MemoryStore::new();
         for at in 1..=3 {
-            let (updates, metadata_json) = (vec![update.clone(); KEPT_UPDATES - 1], String::new());
+            let updates = vec![update.clone(); KEPT_UPDATES - 1];
+            let metadata_json = String::new();
             let record = ChangeRecord { updates, metadata_json, ..ChangeRecord::default() };
             let mut batch = store.batch();
             batch.put_change(STORE, Revision::new(at), &record).unwrap();
             batch.commit(Revision::new(at)).unwrap();
         }
         let mark = AppliedMark { revision: Revision::new(3), chain: [0; 32], cluster_time: TimestampMs(0) };
-        let (applied, removed) = (watch::Sender::new(mark), watch::Sender::new(false));
+        let applied = watch::Sender::new(mark);
+        let removed = watch::Sender::new(false);
         let changes = ReplicaChanges::of(Arc::new(store), applied.subscribe(), removed.subscribe());
         let read = |after| {
             let read = changes.changes(STORE, Revision::new(after), 128).unwrap();
@@ -319,7 +323,8 @@ mod tests {
 
     #[test]
     fn each_store_has_an_end_of_its_own() {
-        let (at, other) = (Revision::new, StoreId::new(7));
+        let at = Revision::new;
+        let other = StoreId::new(7);
         let mut recent = ChangelogCache::default();
         recent.extend(STORE, at(10), &part([11, 13], 14));
         recent.extend(other, at(10), &part([12], 14));

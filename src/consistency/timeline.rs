@@ -9,7 +9,8 @@ use quorate_storage::store::{ExpiredChanges, StateStore, StoreError};
 /// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later one.
 pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Result<Revision, Error> {
     let too_early = |why: &str, earliest: TimestampMs, advice: &str| {
-        let (asked, earliest) = (time.to_rfc3339(), earliest.to_rfc3339());
+        let asked = time.to_rfc3339();
+        let earliest = earliest.to_rfc3339();
         let message = format!("the state at {asked} is not known: {why} {earliest}; {advice}");
         Error::new(ErrorCode::RevisionExpired, message).with("earliest_time", earliest)
     };
@@ -19,7 +20,8 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
     if time < began {
         return Err(too_early("the cluster has kept the times of writes only since", began, "name a later time"));
     }
-    let (oldest, mut high) = (store.oldest(), store.applied());
+    let oldest = store.oldest();
+    let mut high = store.applied();
     let expired = match store.expired_changes(id)? {
         ExpiredChanges::Until(last) if oldest > since => Some(last),
         ExpiredChanges::Until(_) | ExpiredChanges::Unknown => None,

@@ -125,9 +125,10 @@ impl ReplicaViews {
 
     /// Fails if this node was removed: it receives no more changes, so its state is no answer to any request.
     fn is_member(&self) -> Result<(), Error> {
-        match *self.removed.borrow() {
-            false => Ok(()),
-            true => Err(Error::new(ErrorCode::Unavailable, "this node was removed from the cluster; ask another one")),
+        if *self.removed.borrow() {
+            Err(Error::new(ErrorCode::Unavailable, "this node was removed from the cluster; ask another one"))
+        } else {
+            Ok(())
         }
     }
 

@@ -153,7 +153,8 @@ mod tests {
             item(("folder", "c"), "edit", ("group", "amy"), ""),
         ];
         let alone = |item: &wire::CheckBulkPermissionsRequestItem| {
-            let (resource, subject) = (item.resource.clone(), item.subject.clone());
+            let resource = item.resource.clone();
+            let subject = item.subject.clone();
             to_check_item(Language::Spicedb, resource, &item.permission, subject, None).expect("valid")
         };
         let expected: Vec<CheckItem> = items.iter().map(alone).collect();

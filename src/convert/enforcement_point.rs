@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn what_differs_in_anything_but_order_has_another_digest() {
-        let (plain, other) = (tuple("a", None, None), tuple("b", None, None));
+        let plain = tuple("a", None, None);
+        let other = tuple("b", None, None);
         assert_eq!(digest(&[&plain, &other]), digest(&[&other, &plain]));
         let one_each = [
             plain.clone(),

@@ -103,7 +103,8 @@ pub fn to_tuple(language: Language, relationship: Option<wire::Relationship>) ->
 /// A relationship that a node has stored. Its names may be of any schema language.
 pub fn to_stored_tuple(relationship: wire::Relationship) -> Result<Tuple, Error> {
     let wire::Relationship { resource, relation, subject, optional_caveat, optional_expires_at } = relationship;
-    let (resource, subject) = (resource.unwrap_or_default(), subject.unwrap_or_default());
+    let resource = resource.unwrap_or_default();
+    let subject = subject.unwrap_or_default();
     let of_subject = subject.object.unwrap_or_default();
     let key = TupleKey {
         resource: ObjectRef::kept(&resource.object_type, &resource.object_id)?,
@@ -127,7 +128,8 @@ fn to_caveat(key: &TupleKey, caveat: wire::ContextualizedCaveat) -> Result<Cavea
     if caveat.caveat_name.is_empty() {
         return Err(invalid("optional_caveat.caveat_name is empty; name the caveat, or leave optional_caveat out"));
     }
-    let (bytes, most) = (caveat.encoded_len(), limits::RELATIONSHIP_CONTEXT_BYTES);
+    let bytes = caveat.encoded_len();
+    let most = limits::RELATIONSHIP_CONTEXT_BYTES;
     if bytes > most {
         let message = format!("the caveat of `{key}` has {bytes} bytes with its context; the limit is {most}");
         return Err(Error::new(ErrorCode::RelationshipContextTooLarge, message)
@@ -264,7 +266,8 @@ mod tests {
 
     #[test]
     fn stored_names_are_as_they_are() {
-        let (mut odd, mut none) = (relationship(), relationship());
+        let mut odd = relationship();
+        let mut none = relationship();
         odd.resource = object("Ship", "a@b c");
         none.subject = None;
         assert!(to_tuple(SPICEDB, Some(odd.clone())).is_err());

@@ -17,7 +17,8 @@ pub fn from_suspension_update(update: &SuspensionUpdate) -> PointSuspensions {
         SuspensionUpdateKind::Page => Kind::Page,
         SuspensionUpdateKind::LastPage => Kind::LastPage,
     };
-    let (mut suspended, mut resumed) = (Vec::new(), Vec::new());
+    let mut suspended = Vec::new();
+    let mut resumed = Vec::new();
     for (subject, start) in &update.subjects {
         let subject = from_object(subject);
         match start {

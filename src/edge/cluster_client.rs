@@ -134,7 +134,9 @@ impl ClusterClient {
         if count == 1 {
             return first;
         }
-        let (mut next, mut asked, mut fallback) = (0, FuturesUnordered::new(), None);
+        let mut next = 0;
+        let mut asked = FuturesUnordered::new();
+        let mut fallback = None;
         let search = async {
             while next < count || !asked.is_empty() {
                 let is_asking = !asked.is_empty();
@@ -194,7 +196,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_frozen_node_is_left_for_one_that_answers() {
-        let (node, (_listener, endpoint)) = (Node::start().await, frozen().await);
+        let node = Node::start().await;
+        let (_listener, endpoint) = frozen().await;
         let nodes = vec![endpoint, node.ways.nodes[0].clone()];
         let client = ClusterClient::new(ClusterEndpoints { nodes, ..node.ways.clone() });
         let begun = Instant::now();

@@ -120,14 +120,18 @@ impl DiskCopy {
         let text = fs::read_to_string(self.path.join(AGE)).ok()?;
         let mut numbers = text.split_whitespace().map(str::parse::<u64>);
         let mut next = || numbers.next()?.ok();
-        let (lineage, index, as_of, max_staleness) = (next()?, next()?, next()?, next()?);
+        let lineage = next()?;
+        let index = next()?;
+        let as_of = next()?;
+        let max_staleness = next()?;
         let as_of = UNIX_EPOCH.checked_add(Duration::from_millis(as_of))?;
         Some(CopyAge { lineage, index, as_of, max_staleness: Duration::from_millis(max_staleness) })
     }
 
     /// Stores the age of the copy; `None` if the copy must not answer.
     pub(crate) fn put_date(&self, dated: Option<CopyAge>) -> io::Result<()> {
-        let (place, unfinished) = (self.path.join(AGE), self.path.join(UNFINISHED));
+        let place = self.path.join(AGE);
+        let unfinished = self.path.join(UNFINISHED);
         let Some(CopyAge { lineage, index, as_of, max_staleness }) = dated else {
             return match fs::remove_file(place) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -149,10 +153,13 @@ impl DiskCopy {
         let file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&unfinished)?;
         let mut writer = Hashed { inner: BufWriter::with_capacity(1 << 20, file), hash: blake3::Hasher::new() };
         writer.put(head.text().as_bytes())?;
-        let (lineage, store, index) = (state.zookie.lineage, state.zookie.store.get(), state.revision().index());
+        let lineage = state.zookie.lineage;
+        let store = state.zookie.store.get();
+        let index = state.revision().index();
         writer.message(Message::Following(Following { lineage, store, continues: false }))?;
         writer.message(Message::Schema(FollowedSchema { index, reloads: true, ..state.schemas.sent.clone() }))?;
-        let (mut page, mut written) = (FollowedRelationships::default(), Ok(()));
+        let mut page = FollowedRelationships::default();
+        let mut written = Ok(());
         state.all(&mut |row| {
             page.relationships.push(from_tuple(&row.tuple));
             page.written_at.push(row.written_at.index());
@@ -308,7 +315,8 @@ fn restore(shared: &Shared, feed: &StateBuilder, dated: CopyAge) {
 /// Writes a copy from time to time, and one at the end.
 pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
     let Some(folder) = folder else { return };
-    let (mut pause, mut copied) = (FIRST_PAUSE, None);
+    let mut pause = FIRST_PAUSE;
+    let mut copied = None;
     loop {
         let is_over = tokio::select! {
             () = tokio::time::sleep(pause) => false,
@@ -324,13 +332,17 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
         // Read before the state: the age of a state is also an upper bound for later ones.
         let fresh = shared.age.latest();
         if let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) {
-            let (lineage, index, now) = (state.zookie.lineage, state.revision().index(), clock::now());
+            let lineage = state.zookie.lineage;
+            let index = state.revision().index();
+            let now = clock::now();
             let dated = shared.agreed().zip(fresh).map(|(max_staleness, fresh)| {
                 let as_of = fresh.time(now);
                 CopyAge { lineage, index, as_of, max_staleness }
             });
             let is_new = copied.replace(state.revision()) != Some(state.revision());
-            let (shared, folder, begun) = (Arc::clone(&shared), Arc::clone(&folder), Instant::now());
+            let shared = Arc::clone(&shared);
+            let folder = Arc::clone(&folder);
+            let begun = Instant::now();
             let every = shared.settings.max_staleness.map_or(PAUSE, |age| PAUSE.min(age / 4).max(SHORTEST_PAUSE));
             let written = tokio::task::spawn_blocking(move || {
                 if is_new {

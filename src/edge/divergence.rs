@@ -106,7 +106,8 @@ async fn everything(shared: &Arc<Shared>) {
     let Some(theirs) = RelationshipDigest::new(&theirs.digest, theirs.relationships) else { return };
     shared.metrics.states_compared.inc();
     if own != theirs {
-        let (own, theirs) = (own.relationships(), theirs.relationships());
+        let own = own.relationships();
+        let theirs = theirs.relationships();
         shared.differs(&format!("what it holds at index {index}: {own} relationships, where the cluster has {theirs}"));
     }
 }

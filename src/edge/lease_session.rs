@@ -90,7 +90,8 @@ impl LeaseSession {
             self.is_asked = false;
             return;
         }
-        let (confirmed, newest) = (shared.confirmed(), *shared.changed.borrow());
+        let confirmed = shared.confirmed();
+        let newest = *shared.changed.borrow();
         if confirmed > self.confirmed {
             self.confirmed = confirmed;
             self.send(Request::Confirm(ConfirmIndex { confirmed }));

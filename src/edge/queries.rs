@@ -128,7 +128,8 @@ impl Shared {
             Err(NoAnswer::Large) => {}
             answered => return answered,
         }
-        let (shared, item) = (Arc::clone(self), item.clone());
+        let shared = Arc::clone(self);
+        let item = item.clone();
         let work = move |waiter: &CancelToken| shared.check(&item, &Budget::on_behalf_of(waiter.clone()));
         Box::pin(self.pool.run(PATIENCE, work)).await
     }
@@ -195,7 +196,8 @@ impl Shared {
         self.note_lookup(|| resource_lookup(&question), freshness);
         let about = question.resource_type.clone();
         self.list(about, freshness, move |state, waiter| {
-            let (plan, check_context) = (state.plan_of_list(&question.subject.object), state.check_context(context));
+            let plan = state.plan_of_list(&question.subject.object);
+            let check_context = state.check_context(context);
             let now = check_context.now;
             let mut lookup =
                 ResourceLookup::new(plan, question.clone(), check_context, now, 0, LookupBudget::default())?;
@@ -210,7 +212,8 @@ impl Shared {
     /// All subjects of a kind that have a permission on an object.
     pub(crate) async fn subjects(
         self: &Arc<Self>,
-        (question, context): (SubjectQuestion, CaveatContext),
+        question: SubjectQuestion,
+        context: CaveatContext,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&question), freshness);

@@ -98,8 +98,8 @@ mod tests {
     #[test]
     fn a_state_is_as_old_as_the_last_word_on_what_it_has() {
         let second = Duration::from_secs(1);
-        let (age, at) =
-            (Staleness::default(), |index, now: u32, lag: u32| FreshnessBound::new(index, second * now, second * lag));
+        let age = Staleness::default();
+        let at = |index, now: u32, lag: u32| FreshnessBound::new(index, second * now, second * lag);
         assert_eq!(age.get(second * 9), None);
         age.learn(at(5, 10, 1), 4);
         age.learn(at(7, 11, 1), 4);

@@ -45,7 +45,8 @@ pub(crate) fn tuple(text: &str) -> Tuple {
     let (resource, relation) = left.split_once('#').expect("a relation");
     let (subject, subject_relation) = right.split_once('#').unwrap_or((right, ""));
     let split = |text: &str| text.split_once(':').map(|(a, b)| (a.to_owned(), b.to_owned())).expect("an object");
-    let ((resource_type, resource_id), (subject_type, subject_id)) = (split(resource), split(subject));
+    let (resource_type, resource_id) = split(resource);
+    let (subject_type, subject_id) = split(subject);
     let key = TupleKey {
         resource: ObjectRef::new(&resource_type, &resource_id).expect("valid"),
         relation: RelationName::new(relation).expect("valid"),
@@ -58,7 +59,8 @@ pub(crate) fn tuple(text: &str) -> Tuple {
 /// The same as a question.
 pub(crate) fn question(text: &str) -> CheckItem {
     let relationship = from_tuple(&tuple(text));
-    let (resource, subject) = (relationship.resource, relationship.subject);
+    let resource = relationship.resource;
+    let subject = relationship.subject;
     to_check_item(Language::Spicedb, resource, &relationship.relation, subject, None).expect("valid")
 }
 

@@ -107,9 +107,10 @@ impl StreamEnd {
                         | Code::Unimplemented
                         | Code::ResourceExhausted
                 );
-                match is_refusal {
-                    true => (NotReadyReason::Refused, format!("the cluster refuses this edge: {}", status.message())),
-                    false => (NotReadyReason::Unreachable, format!("no node serves this edge: {}", status.message())),
+                if is_refusal {
+                    (NotReadyReason::Refused, format!("the cluster refuses this edge: {}", status.message()))
+                } else {
+                    (NotReadyReason::Unreachable, format!("no node serves this edge: {}", status.message()))
                 }
             }
             Self::Feed(_) | Self::Anew | Self::Partly(_) | Self::Stopped => return None,
@@ -432,7 +433,8 @@ impl Upstream {
     }
 
     fn registered(&mut self, session: &mut LeaseSession, registered: &Registered) {
-        let (shared, lease) = (&self.shared, Duration::from_millis(registered.lease_ms.into()));
+        let shared = &self.shared;
+        let lease = Duration::from_millis(registered.lease_ms.into());
         let max_staleness = Some(registered.max_staleness_ms).filter(|age| *age > 0).map(Duration::from_millis);
         if shared.settings.max_staleness.is_some() && max_staleness.is_none() {
             tracing::warn!(
@@ -453,7 +455,9 @@ impl Upstream {
     fn granted(&mut self, granted: &LeaseGranted) {
         // The lease applies to the state after the received messages, so that state must be published first.
         self.show();
-        let (shared, point, now) = (&self.shared, self.shared.point.load(), clock::now());
+        let shared = &self.shared;
+        let point = self.shared.point.load();
+        let now = clock::now();
         let sent = match granted.lease_ms {
             0 => point.granted(granted.number, now),
             ms => {
@@ -496,10 +500,7 @@ impl Upstream {
         }
         if shared.settings.serves_edges {
             let news = std::mem::take(&mut self.news);
-            match self.is_replaced {
-                true => shared.below.replace(state),
-                false => shared.below.tell(news, state),
-            }
+            if self.is_replaced { shared.below.replace(state) } else { shared.below.tell(news, state) }
         }
         self.is_replaced = false;
         shared.changed.send_replace(index);

@@ -25,7 +25,8 @@ pub trait Decide: Send + Sync {
     /// Whose decisions count at a gateway, for resources of a type: while an older system is being replaced, these may
     /// be its decisions. `subject` is `None` if the client is unknown.
     fn mode(&self, resource_type: &TypeName, subject: Option<&ObjectRef>) -> EnforcementMode {
-        let (_, _) = (resource_type, subject);
+        let _ = resource_type;
+        let _ = subject;
         EnforcementMode::Enforce
     }
 
@@ -43,7 +44,8 @@ pub trait Decide: Send + Sync {
 
     /// Learns the verdict about a gateway's request, for the audit log.
     fn judged(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
-        let (_, _) = (original, verdict);
+        let _ = original;
+        let _ = verdict;
     }
 
     /// Answers one question.

@@ -124,8 +124,8 @@ async fn answer<D: Decide>(gate: &Gate<D>, origin: Origin, request: &Parts) -> R
         // The gateway's configuration does not match this listener's.
         Err(why) => {
             gate.misses(&why);
-            let (original, verdict) =
-                (OriginalRequest { method: "", target: "", host: None, headers }, Verdict::Unavailable(why));
+            let original = OriginalRequest { method: "", target: "", host: None, headers };
+            let verdict = Verdict::Unavailable(why);
             gate.decider().judged(&original, &verdict);
             (original, verdict)
         }

@@ -116,7 +116,8 @@ mod tests {
     fn files_that_change_are_taken_over_and_wrong_ones_are_not() {
         const KEYS: &str = include_str!("../tokens/samples/rsa.jwks.json");
         let folder = tempfile::tempdir().expect("a folder");
-        let (file, keys) = (folder.path().join("rules.toml"), folder.path().join("jwks.json"));
+        let file = folder.path().join("rules.toml");
+        let keys = folder.path().join("jwks.json");
         let rules = |path: &str| format!("[jwt]\nkeys = \"jwks.json\"\n[[rule]]\npath = \"{path}\"\nopen = true\n");
         let write = |file: &Path, text: &str| fs::write(file, text).expect("writable");
         write(&file, &rules("/a"));

@@ -370,7 +370,8 @@ permission = "view"
 subject = "person:a#member"
 "#;
     let rules = Rules::read("map.toml", TEXT).expect("valid");
-    let (old, new) = (schema("view"), schema("see"));
+    let old = schema("view");
+    let new = schema("see");
     let missing = |schemas: &[&quorate_core::schema::Schema]| {
         let all = rules.missing(schemas).into_iter().map(|warning| warning.to_string()).collect::<Vec<_>>();
         all.join("\n")
@@ -449,7 +450,8 @@ expect = "open"
 
 #[tokio::test]
 async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
-    let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::generate());
+    let folder = tempfile::tempdir().expect("a folder");
+    let signer = Signer::generate();
     std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");
     let text = "subject = \"user:{jwt:sub}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\n\
                 [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n";
@@ -457,7 +459,8 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
     let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, Trust::Verify, PATIENCE);
     let gate = gate.expect("it has keys");
     let token = signer.token(&serde_json::json!({ "sub": "ann" }));
-    let (cookie, twice) = (format!("a=b; token={token}"), format!("token=x; token={token}"));
+    let cookie = format!("a=b; token={token}");
+    let twice = format!("token=x; token={token}");
     let header = format!("Bearer {token}");
     let host = ("host", "shop.example.com");
     for (request, given, passes) in [

@@ -55,7 +55,9 @@ impl ClusterClock {
     /// The latest time that a majority of the voters has reached; `None` if too few have reported theirs lately. Only a
     /// leader hears from all.
     pub(crate) fn confirmed(&self) -> Option<TimestampMs> {
-        let (me, own, heard) = (self.peers.me().node_id, self.own.now(), self.peers.clocks().heard());
+        let me = self.peers.me().node_id;
+        let own = self.own.now();
+        let heard = self.peers.clocks().heard();
         majority(&self.leader.voters(), |id| if id == me { Some(own) } else { heard.get(&id).copied() })
     }
 
@@ -63,7 +65,8 @@ impl ClusterClock {
     /// newly elected leader has heard from a majority: with their votes. Older versions report no time, and set no
     /// bound.
     pub(crate) fn stamp(&self) -> TimestampMs {
-        let (own, now) = (self.own.now(), monotonic());
+        let own = self.own.now();
+        let now = monotonic();
         let mut noted = self.noted.lock();
         if noted.is_none_or(|noted| now.saturating_duration_since(noted.at) >= ASK_EVERY) {
             *noted = self.confirmed().map(|time| MajorityTime { at: now, time }).or(*noted);
@@ -112,7 +115,8 @@ impl PeerClocks {
 
     /// Records the time that `node_id` reported in answer to a message sent at `asked`.
     pub(crate) fn hear(&self, node_id: u64, asked: Instant, said: u64) {
-        let (now, mut heard) = (monotonic(), self.heard.lock());
+        let now = monotonic();
+        let mut heard = self.heard.lock();
         // This bounds their number by the number of nodes contacted within that time.
         heard.retain(|_, (asked, _)| now.saturating_duration_since(*asked) < CURRENT);
         if said > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
@@ -156,7 +160,8 @@ impl fmt::Display for ClockSkew {
 fn judge(mut others: Vec<i64>) -> Option<ClockSkew> {
     others.sort_unstable();
     // More than half of the others are ahead by at least the first number, and by at most the second.
-    let (least, most) = (*others.get(others.len().checked_sub(1)? / 2)?, *others.get(others.len() / 2)?);
+    let least = *others.get(others.len().checked_sub(1)? / 2)?;
+    let most = *others.get(others.len() / 2)?;
     if least > TOLERATED {
         return Some(ClockSkew(-least));
     }
@@ -176,7 +181,8 @@ mod tests {
 
     #[test]
     fn a_stamp_is_bound_by_what_a_majority_said_and_the_time_since() {
-        let (at, time) = (monotonic(), TimestampMs(5_000));
+        let at = monotonic();
+        let time = TimestampMs(5_000);
         let noted = MajorityTime { at, time };
         assert_eq!(noted.bound(at), TimestampMs(65_000));
         assert_eq!(noted.bound(at + Duration::from_secs(30)), TimestampMs(95_000));

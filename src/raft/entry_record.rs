@@ -78,7 +78,9 @@ mod tests {
     #[test]
     fn clones_share_the_record_and_another_entry_with_the_same_command_has_its_own() {
         let command = command(3);
-        let (first, copy, second) = (entry(1, &command), entry(1, &command), entry(2, &command));
+        let first = entry(1, &command);
+        let copy = entry(1, &command);
+        let second = entry(2, &command);
         assert_eq!(record_of(&first), codec::encode(&first));
         assert!(std::ptr::eq(&*record_of(&first), &*record_of(&copy)), "it is not encoded again");
         assert_eq!(record_of(&second), codec::encode(&second));

@@ -130,7 +130,8 @@ impl ExpirationTask {
         let look_every = grace.map_or(LOOK_EVERY.1, |grace| (grace / LOOKS).clamp(LOOK_EVERY.0, LOOK_EVERY.1));
         let mut ticks = tokio::time::interval(look_every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut doubted, mut cursor) = (false, ExpirationCursor::default());
+        let mut doubted = false;
+        let mut cursor = ExpirationCursor::default();
         loop {
             ticks.tick().await;
             if !self.is_due() {
@@ -210,7 +211,8 @@ impl ExpirationTask {
     }
 
     async fn look(&self, cursor: &ExpirationCursor, until: TimestampMs, most: usize) -> io::Result<ExpiredPage> {
-        let (store, after) = (Arc::clone(&self.store), cursor.after.clone());
+        let store = Arc::clone(&self.store);
+        let after = cursor.after.clone();
         blocking::aside(move || store.expired(after.as_ref(), until, most).map_err(io::Error::other)).await
     }
 
@@ -231,7 +233,8 @@ impl ExpirationTask {
 
     /// Reports the number of waiting tuples, and how long ago the oldest expired.
     async fn measure(&self, cursor: &ExpirationCursor, until: TimestampMs, now: TimestampMs) -> io::Result<()> {
-        let (store, after) = (Arc::clone(&self.store), cursor.after.clone());
+        let store = Arc::clone(&self.store);
+        let after = cursor.after.clone();
         let count = move || store.count_expired(after.as_ref(), until, MOST_COUNTED).map_err(io::Error::other);
         let waiting = blocking::aside(count).await?;
         METRICS.expired_waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));

@@ -157,7 +157,8 @@ impl FlowControl {
             _ => reserved,
         };
         let Some(reservation) = reservation else { return };
-        let (flow, at) = (Arc::clone(self), applied.revision);
+        let flow = Arc::clone(self);
+        let at = applied.revision;
         tokio::spawn(async move {
             join_all(flow.followers.ids().into_iter().map(|voter| flow.wait_for(voter, at))).await;
             reservation.complete();
@@ -278,7 +279,8 @@ mod tests {
 
     /// Writes entries that the leader applies in 2 ms. Returns how long that took, and the most entries that the follower lacked.
     async fn import(follower: &Follower, flow: &Arc<FlowControl>, entries: u64) -> (Duration, u64) {
-        let (begun, mut behind) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut behind = 0;
         for _ in 0..entries {
             let reserved = flow.admit(ENTRY_TUPLES).await;
             sleep(ms(2)).await;

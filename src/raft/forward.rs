@@ -94,7 +94,9 @@ struct LeaderQueue {
 impl LeaderQueue {
     /// Takes the proposals for the next message; empty if none waits.
     fn take(&mut self) -> Vec<QueuedProposal> {
-        let (mut taken, mut bytes, now) = (Vec::new(), 0, monotonic());
+        let mut taken = Vec::new();
+        let mut bytes = 0;
+        let now = monotonic();
         while let Some(slot) = self.waiting.front() {
             let mut content = slot.lock();
             if let Some(late) = content.take_if(|waiting| waiting.deadline <= now) {
@@ -132,12 +134,14 @@ impl Forwarder {
         self: &Arc<Self>,
         leader: Leader,
         op_id: u128,
-        (body, bytes): (&Arc<CommandBody>, usize),
+        body: &Arc<CommandBody>,
+        bytes: usize,
         deadline: Instant,
         deposed: impl Future<Output = ()>,
     ) -> Attempt {
         let (answer, mut answered) = oneshot::channel();
-        let (body, span) = (Arc::clone(body), Span::current());
+        let body = Arc::clone(body);
+        let span = Span::current();
         let waiting = QueuedProposal { op_id, body, bytes, deadline, span, answer };
         let slot = Arc::new(Mutex::new(Some(waiting)));
         let withdraw = WithdrawGuard(Arc::clone(&slot));

@@ -90,7 +90,8 @@ fn filter() -> TupleFilter {
 }
 
 fn trial() -> ShadowDefinition {
-    let (name, text) = ("next.zed".into(), "definition user {}".into());
+    let name = "next.zed".into();
+    let text = "definition user {}".into();
     ShadowDefinition { name, language: Language::Spicedb, text, share: "5%".parse().unwrap() }
 }
 
@@ -116,7 +117,8 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
     let qualifiers = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(77)) };
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple { key: key(), qualifiers } };
     let condition = Precondition { kind: PreconditionKind::MustNotMatch, filter: filter() };
-    let (store, revision) = (StoreId::DEFAULT, Revision::new(5));
+    let store = StoreId::DEFAULT;
+    let revision = Revision::new(5);
     let write = WriteTuples {
         store,
         schema_revision: revision,
@@ -188,8 +190,10 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
 }
 
 fn modelled() -> [(&'static str, OpenfgaChange); 6] {
-    let (store, model) = (StoreId::new(2), ModelUlid::new(TimestampMs(1234), 7));
-    let (ulid, name) = (StoreUlid::new(TimestampMs(1234), 8), StoreName::new("acme").unwrap());
+    let store = StoreId::new(2);
+    let model = ModelUlid::new(TimestampMs(1234), 7);
+    let ulid = StoreUlid::new(TimestampMs(1234), 8);
+    let name = StoreName::new("acme").unwrap();
     let write = OpenfgaWrite {
         store,
         latest: Some(Revision::new(5)),
@@ -212,10 +216,12 @@ fn modelled() -> [(&'static str, OpenfgaChange); 6] {
 }
 
 fn sourced() -> [(&'static str, CommandBody); 2] {
-    let (store, source) = (StoreId::DEFAULT, SourceName::new("crm").unwrap());
+    let store = StoreId::DEFAULT;
+    let source = SourceName::new("crm").unwrap();
     let session = SourceLeaseToken { epoch: 3, holder: "one".into() };
     let row = RowName::new("members", "17").unwrap();
-    let (version, state) = (RowVersion { number: 9, part: 1 }, RowUpdate::Gives(vec![Tuple::unqualified(key())]));
+    let version = RowVersion { number: 9, part: 1 };
+    let state = RowUpdate::Gives(vec![Tuple::unqualified(key())]);
     let ingest = Ingest {
         store,
         source: source.clone(),
@@ -234,8 +240,10 @@ fn sourced() -> [(&'static str, CommandBody); 2] {
 }
 
 fn suspended(golden: &mut Golden) {
-    let (subject, scope) = (ObjectRef::new("user", "tom").unwrap(), SuspensionScope::Store(StoreId::DEFAULT));
-    let (origin, until) = (SourceName::new("crm").ok(), TimestampMs(77));
+    let subject = ObjectRef::new("user", "tom").unwrap();
+    let scope = SuspensionScope::Store(StoreId::DEFAULT);
+    let origin = SourceName::new("crm").ok();
+    let until = TimestampMs(77);
     let terms =
         SuspensionTerms { origin: origin.clone(), key: "oncall".into(), reason: "why".into(), until: Some(until) };
     let terms = Arc::new(terms);
@@ -248,7 +256,8 @@ fn suspended(golden: &mut Golden) {
             .record(name, &CommandBody::from(ChangeSuspensions { scope, subjects: [subject.clone()].into(), change }));
     }
     let start = SuspensionStart { index: Revision::new(5), time: TimestampMs(55) };
-    let (from, to) = (Revision::new(6), Some(Revision::new(9)));
+    let from = Revision::new(6);
+    let to = Some(Revision::new(9));
     golden.record("suspension", &Suspension { subject, scope, terms, start, from, to });
 }
 
@@ -296,7 +305,8 @@ fn log_and_state(golden: &mut Golden) {
     let shadow = Arc::new(Shadow { since: Revision::new(6), trial: trial() });
     golden.record("shadows", &BTreeMap::from([(StoreId::DEFAULT, shadow)]));
     let RegisterPoint { instance, name, version, questions, lease_ms, key, .. } = point();
-    let (registered_at, given_up_at) = (Revision::new(6), Some(Revision::new(9)));
+    let registered_at = Revision::new(6);
+    let given_up_at = Some(Revision::new(9));
     let store = StoreId::DEFAULT;
     let point = PointRecord { store, name, version, questions, lease_ms, key, registered_at, given_up_at };
     let setting = TypeEnforcementMode { mode: EnforcementMode::Shadow, share: "10%".parse().unwrap() };

@@ -34,7 +34,9 @@ pub(crate) async fn keep_filled(
     loop {
         wanted.notified().await;
         loop {
-            let (graphs, store, ends) = (Arc::clone(&graphs), Arc::clone(&store), stopping.clone());
+            let graphs = Arc::clone(&graphs);
+            let store = Arc::clone(&store);
+            let ends = stopping.clone();
             match blocking::behind_all(move || graphs.fill_next(&*store, &|| !ends.is_cancelled())).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => break,

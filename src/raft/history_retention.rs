@@ -193,7 +193,8 @@ mod tests {
     fn oldest(retain_s: u64, retain_entries: u64, applied: &[u64]) -> Vec<u64> {
         let options =
             HistoryOptions { retain: Duration::from_secs(retain_s), retain_entries, remove_expired_after: None };
-        let (mut retention, begin) = (Retention::new(options), Instant::now());
+        let mut retention = Retention::new(options);
+        let begin = Instant::now();
         let noted = applied.iter().zip(0..);
         noted.map(|(at, s)| retention.note(begin + Duration::from_secs(s), Revision::new(*at)).index()).collect()
     }
@@ -218,7 +219,8 @@ mod tests {
     fn notes_are_bounded() {
         let options = HistoryOptions { retain: Duration::from_secs(10), retain_entries: 0, remove_expired_after: None };
         assert_eq!(options.note_every(), Duration::from_secs(1));
-        let (mut retention, begin) = (Retention::new(options), Instant::now());
+        let mut retention = Retention::new(options);
+        let begin = Instant::now();
         for n in 1..1000 {
             retention.note(begin + options.note_every() * n, Revision::new(u64::from(n)));
             assert!(retention.notes.len() <= NOTES as usize + 1, "{}", retention.notes.len());

@@ -70,7 +70,8 @@ pub(crate) struct CatchUpRetention {
 impl std::fmt::Display for CatchUpRetention {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { node_id, after, bytes, budget } = self;
-        let (mib, most) = (bytes >> 20, budget >> 20);
+        let mib = bytes >> 20;
+        let most = budget >> 20;
         if bytes > budget {
             return write!(
                 f,
@@ -127,7 +128,9 @@ pub(crate) struct LogPurger {
 impl LogPurger {
     /// Runs as long as the replica lives.
     pub(crate) async fn run(self) {
-        let (mut looks, mut bytes, mut ends) = (0_u32, 0, LogEndHistory::default());
+        let mut looks = 0_u32;
+        let mut bytes = 0;
+        let mut ends = LogEndHistory::default();
         loop {
             if looks.is_multiple_of(MEASURE_EVERY) {
                 bytes = size_of(&self.log.dir);
@@ -140,7 +143,8 @@ impl LogPurger {
                 let metrics = self.raft.metrics();
                 let metrics = metrics.borrow_watched();
                 let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
-                let (snapshot, purged) = (index(&metrics.snapshot), index(&metrics.purged));
+                let snapshot = index(&metrics.snapshot);
+                let purged = index(&metrics.purged);
                 match &metrics.replication {
                     Some(matched) => {
                         ends.note(now, metrics.last_log_index.unwrap_or(0));

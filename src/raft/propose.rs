@@ -129,7 +129,8 @@ impl Proposer {
             Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
             Err(NoRoom::Paused) => return self.held_back().await,
         };
-        let (backlog, proposed) = (Arc::clone(&self.backlog), monotonic());
+        let backlog = Arc::clone(&self.backlog);
+        let proposed = monotonic();
         if backlog.stands(self.in_flight(), proposed) {
             return Attempt::GivenUp(ProposeError::Overloaded);
         }
@@ -156,7 +157,8 @@ impl Proposer {
             return Attempt::Applied(Applied { repeated: true, ..first });
         }
         let command = Command::new(op_id, self.clock.stamp(), body);
-        let (raft, flow) = (self.raft.clone(), Arc::clone(&self.flow));
+        let raft = self.raft.clone();
+        let flow = Arc::clone(&self.flow);
         // Until it is on a majority of disks, and applied here.
         let span = part_of_trace!("commit", quorate.index = field::Empty);
         let of_task = span.clone();
@@ -260,7 +262,7 @@ impl Proposer {
         Some(pause)
     }
 
-    async fn attempt(&self, op_id: u128, (body, bytes): (&Arc<CommandBody>, usize), deadline: Instant) -> Attempt {
+    async fn attempt(&self, op_id: u128, body: &Arc<CommandBody>, bytes: usize, deadline: Instant) -> Attempt {
         let Some((leader, address)) = self.leader.wait(deadline).await else {
             const NOBODY: &str = "no leader was elected in time; is a majority of the nodes up?";
             return Attempt::GivenUp(ProposeError::NotProposed(NOBODY.into()));
@@ -282,7 +284,7 @@ impl Proposer {
         }
         let deposed = self.leader.another_than(leader, &address.peer);
         let to = (leader, address.peer.clone());
-        let attempt = self.forwarder.forward(to, op_id, (body, bytes), deadline, deposed).await;
+        let attempt = self.forwarder.forward(to, op_id, body, bytes, deadline, deposed).await;
         if let Attempt::Applied(_) = &attempt {
             // Proposals that waited here for their turn are late too, and the leader does not know.
             self.backlog.through(begun, monotonic());
@@ -303,7 +305,7 @@ impl Proposer {
                 return Err(removed());
             }
             let asked = self.leader.current();
-            match self.attempt(op_id, (&body, bytes), deadline).await {
+            match self.attempt(op_id, &body, bytes, deadline).await {
                 Attempt::Applied(applied) => return Ok(applied),
                 Attempt::GivenUp(error) => return Err(error),
                 Attempt::Rejected(rejection) if monotonic() + RETRY_PAUSE >= deadline => {

@@ -52,7 +52,10 @@ impl ReadIndex {
         let turns = Arc::new(AtomicUsize::new(0));
         let followed = leader.clone();
         let serving = serve(waiting, move || {
-            let (raft, peers, leader, turns) = (raft.clone(), Arc::clone(&peers), leader.clone(), Arc::clone(&turns));
+            let raft = raft.clone();
+            let peers = Arc::clone(&peers);
+            let leader = leader.clone();
+            let turns = Arc::clone(&turns);
             async move {
                 let answer = call(&raft, &peers, &leader).await;
                 if answer.is_err() {
@@ -200,9 +203,11 @@ mod tests {
     /// A read that arrives while a call is under way must be answered by a later call.
     #[tokio::test]
     async fn a_read_is_never_answered_by_a_call_sent_before_it() {
-        let (begun, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
+        let begun = Arc::new(AtomicU64::new(0));
+        let gate = Arc::new(Semaphore::new(0));
         let (queue, waiting) = mpsc::channel(16);
-        let (calls, opened) = (Arc::clone(&begun), Arc::clone(&gate));
+        let calls = Arc::clone(&begun);
+        let opened = Arc::clone(&gate);
         tokio::spawn(serve(waiting, move || {
             let number = calls.fetch_add(1, Ordering::SeqCst) + 1;
             let opened = Arc::clone(&opened);

@@ -119,8 +119,12 @@ impl Replica {
         if !supported.include(level) {
             return Err(ReplicaError::Level { level, supported });
         }
-        let (applied, floors, retired) = (machine.watch(), machine.watch_floors(), machine.watch_retired());
-        let (shadows, counters, table) = (machine.shadows(), log.counters(), machine.watch_points());
+        let applied = machine.watch();
+        let floors = machine.watch_floors();
+        let retired = machine.watch_retired();
+        let shadows = machine.shadows();
+        let counters = log.counters();
+        let table = machine.watch_points();
         let suspensions = machine.watch_suspensions();
         cover_state(&log, &machine, &state, &snapshots).await?;
         let home = settings.borrow().home_region.clone();
@@ -134,7 +138,8 @@ impl Replica {
         let leader = LeaderWatch::new(raft.server_metrics());
         tokio::spawn(leader.clone().log_changes(node_id));
         tokio::spawn(leader.clone().tell_addresses(Arc::clone(&peers)));
-        let (calls, stamps) = (Arc::clone(&peers), Arc::clone(&clock));
+        let calls = Arc::clone(&peers);
+        let stamps = Arc::clone(&clock);
         let known = settings.clone();
         let proposer = Proposer::new(raft.clone(), calls, leader.clone(), stamps, known, options.waiting_writes);
         let proposer = Arc::new(proposer);
@@ -171,7 +176,8 @@ impl Replica {
         };
         tokio::spawn(stopping.clone().run_until_cancelled_owned(advance.run()));
         if options.graph_bytes > 0 {
-            let (graphs, store) = (Arc::clone(&graphs), Arc::clone(&state) as Arc<dyn StateStore>);
+            let graphs = Arc::clone(&graphs);
+            let store = Arc::clone(&state) as Arc<dyn StateStore>;
             let filling = graph_loader::keep_filled(graphs, store, wanted, stopping.clone());
             tokio::spawn(stopping.clone().run_until_cancelled_owned(filling));
         }
@@ -186,7 +192,8 @@ impl Replica {
         tokio::spawn(stopping.clone().run_until_cancelled_owned(removal.run()));
         let expiry = suspension_expiry::run(suspensions.clone(), leader.clone(), Arc::clone(&proposer));
         tokio::spawn(stopping.clone().run_until_cancelled_owned(expiry));
-        let (checkpoints, store): (Arc<dyn CheckpointStore>, Arc<dyn StateStore>) = (Arc::clone(&state) as _, state);
+        let checkpoints: Arc<dyn CheckpointStore> = Arc::clone(&state) as _;
+        let store: Arc<dyn StateStore> = state;
         let changing = Mutex::new(());
         let replica = Arc::new(Self {
             peers,
@@ -343,7 +350,8 @@ impl Replica {
             Some(record) => ClusterSettings::decode(&record)?,
             None => ClusterSettings::default(),
         };
-        let (level, supported) = (settings.level, self.peers.announcement().levels);
+        let level = settings.level;
+        let supported = self.peers.announcement().levels;
         if supported.include(level) { Ok(()) } else { Err(ReplicaError::Level { level, supported }) }
     }
 
@@ -503,7 +511,8 @@ async fn cover_state(
     if covered >= applied || (applied <= end.last_log_id && covered >= end.last_purged_log_id) {
         return Ok(());
     }
-    let (store, snapshots) = (Arc::clone(store), Arc::clone(snapshots));
+    let store = Arc::clone(store);
+    let snapshots = Arc::clone(snapshots);
     blocking::aside(move || snapshots.build(&*store)).await.map_err(ReplicaError::Snapshots)?;
     Ok(())
 }

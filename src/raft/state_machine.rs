@@ -82,7 +82,8 @@ impl StateMachine {
         let suspensions = watch::Sender::new(Arc::clone(applier.suspensions()));
         let retired = watch::Sender::new(Arc::new(applier.state().retired.clone()));
         let settings = watch::Sender::new(Arc::clone(applier.settings()));
-        let (applied, took) = (watch::Sender::new(mark), Duration::ZERO);
+        let applied = watch::Sender::new(mark);
+        let took = Duration::ZERO;
         Ok(Self {
             store,
             applier,
@@ -229,7 +230,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFiles) -> Result<(), io::Error> {
-        let (store, snapshots, kept) = (Arc::clone(&self.store), Arc::clone(&self.snapshots), meta.clone());
+        let store = Arc::clone(&self.store);
+        let snapshots = Arc::clone(&self.snapshots);
+        let kept = meta.clone();
         // The snapshot is kept before the state is replaced: after a crash in between, start-up finds a snapshot that
         // is ahead of the state and installs it again.
         let install = move || -> io::Result<()> {
@@ -267,7 +270,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     type SnapshotData = SnapshotFiles;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (store, snapshots) = (Arc::clone(&self.store), Arc::clone(&self.snapshots));
+        let store = Arc::clone(&self.store);
+        let snapshots = Arc::clone(&self.snapshots);
         match blocking::aside(move || snapshots.build_in_room(&*store)).await {
             Ok(snapshot) => {
                 self.snapshots.making().succeeded();
@@ -405,7 +409,8 @@ mod tests {
             let payload = EntryPayload::Normal(Command::new(1, TimestampMs(0), body));
             Ok((Entry { log_id, payload }, None))
         };
-        let (applied, mut before_each) = (machine.watch(), Vec::new());
+        let applied = machine.watch();
+        let mut before_each = Vec::new();
         let entries = stream::iter((1..=5).map(entry));
         let entries = entries.inspect(|_| before_each.push(applied.borrow().revision.index()));
         machine.apply(entries).await.unwrap();

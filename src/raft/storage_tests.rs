@@ -209,7 +209,8 @@ async fn a_state_behind_the_log_does_not_lower_the_feature_level() {
 /// A crash after a received snapshot was kept and before the state was replaced by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_ahead_of_the_state_is_installed_at_start() {
-    let (sender, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let sender = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     Replica::format(sender.path(), NODE, &StoreOptions::default()).await.unwrap();
     let ahead = state(&sender);
     apply(&ahead, 7);
@@ -233,7 +234,8 @@ async fn a_snapshot_ahead_of_the_state_is_installed_at_start() {
 #[test]
 fn a_half_made_snapshot_is_cleared_and_the_newest_whole_one_is_kept() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, root) = (state(&dir), dir.path().join("snapshots"));
+    let store = state(&dir);
+    let root = dir.path().join("snapshots");
     apply(&store, 3);
     let folder = SnapshotFolder::open(&root).unwrap();
     let first = folder.build(&*store).unwrap();

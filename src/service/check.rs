@@ -119,7 +119,9 @@ impl Services {
         explain: Explain,
     ) -> Result<CheckAnswer, Error> {
         let picked = self.pick(&basis, &item);
-        let (zookie, raised, part) = (basis.zookie, basis.raised.clone(), EvaluationContext(basis));
+        let zookie = basis.zookie;
+        let raised = basis.raised.clone();
+        let part = EvaluationContext(basis);
         // Most checks take less time than handing them to another thread.
         if explain == Explain::No
             && self.pool.has_time()
@@ -168,7 +170,8 @@ impl Services {
         items: Vec<CheckItem>,
         explain: Explain,
     ) -> Result<BulkCheckAnswer, Error> {
-        let (state, count) = (state.into(), items.len());
+        let state = state.into();
+        let count = items.len();
         check_count(count)?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
@@ -186,7 +189,10 @@ impl Services {
         let at_once = if Mutant::MixedSnapshots.is_on() { 1 } else { ITEMS_AT_ONCE };
         let parts = (0..count).step_by(at_once).map(move |first| first..count.min(first + at_once));
         let items = Arc::new(items);
-        let (zookie, raised, basis, items) = (basis.zookie, basis.raised.clone(), &basis, &items);
+        let zookie = basis.zookie;
+        let raised = basis.raised.clone();
+        let basis = &basis;
+        let items = &items;
         let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
             .map(|places| async move {
                 let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
@@ -219,7 +225,8 @@ impl Services {
             let rolled_out = basis.rollout().map(|(_, version)| basis.ready(version)).transpose()?;
             Ok(basis.schema()?.text.len().max(rolled_out.map_or(0, |ready| ready.text.len())))
         };
-        let (bytes, most) = (self.pool.run(call.deadline, longest).await?, limits::EXPLAIN_SCHEMA_BYTES);
+        let bytes = self.pool.run(call.deadline, longest).await?;
+        let most = limits::EXPLAIN_SCHEMA_BYTES;
         if bytes.saturating_mul(count) <= most {
             return Ok(());
         }
@@ -348,7 +355,8 @@ impl EvaluationContext {
         let tuples = self.0.view.tuples();
         let (outcome, explanation) =
             engine::explain(&ready.plan, &*tuples, item, self.0.now, &self.0.suspended, budget, room)?;
-        let (subject, schema) = (item.subject.clone(), Arc::clone(&ready.text));
+        let subject = item.subject.clone();
+        let schema = Arc::clone(&ready.text);
         let explained = Explained { subject, explanation, took: begin.elapsed(), schema };
         Ok(ItemAnswer { decision: outcome.decision, explained: Some(Box::new(explained)) })
     }

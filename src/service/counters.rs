@@ -74,7 +74,9 @@ impl Services {
             None => Precheck::InOrder(()),
         };
         let change = |()| {
-            let (name, filter, request) = (name.clone(), filter.clone(), request.clone());
+            let name = name.clone();
+            let filter = filter.clone();
+            let request = request.clone();
             ChangeCounter { store: call.store, name, filter, request }
         };
         let ProposalResult { revision, repeated, outcome } =
@@ -109,12 +111,14 @@ impl Services {
         let filter = filter_of(counters, &name)?;
         // Leaves time to answer that counting is still under way.
         let until = call.deadline - reserve(call.deadline);
-        let (mut tuples, mut after) = (0, None);
+        let mut tuples = 0;
+        let mut after = None;
         loop {
             if monotonic() >= until {
                 return Ok(Count::StillCounting);
             }
-            let (view, filter) = (Arc::clone(&view), filter.clone());
+            let view = Arc::clone(&view);
+            let filter = filter.clone();
             let piece = self
                 .pool
                 .run(call.deadline, move || piece(view.as_ref(), &filter, after.as_ref(), now, PIECE_ROWS))

@@ -342,7 +342,8 @@ mod tests {
     #[test]
     fn the_cursors_of_a_lookup_are_those_that_are_encoded_one_by_one() {
         let zookie = Zookie { lineage: 11, shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
-        let (digest, walked_at) = (Digest::of(StoreId::DEFAULT, EVERYTHING), TimestampMs(1_700_000_000_000));
+        let digest = Digest::of(StoreId::DEFAULT, EVERYTHING);
+        let walked_at = TimestampMs(1_700_000_000_000);
         let cursors = LookupCursors::new(zookie, digest, walked_at);
         for count in [0, 1, 500, u64::MAX] {
             let cursor = Cursor::after(zookie, digest, StreamPosition::Candidates { walked_at, count });
@@ -369,7 +370,8 @@ mod tests {
 
     #[test]
     fn a_cursor_belongs_to_one_cluster_and_one_request() {
-        let (cursor, other) = (cursor(""), Digest::of(StoreId::new(2), EVERYTHING));
+        let cursor = cursor("");
+        let other = Digest::of(StoreId::new(2), EVERYTHING);
         assert_eq!(cursor.belongs(11, cursor.digest), Ok(()));
         for refused in [cursor.belongs(12, cursor.digest), cursor.belongs(11, other)] {
             assert_eq!(refused.expect_err("foreign").code, ErrorCode::InvalidCursor);

@@ -116,7 +116,8 @@ impl EvaluationPool {
                 })
                 .expect("a node that cannot start its threads at the start of its life cannot serve");
         }
-        let (admitted, queue) = (Arc::new(Semaphore::new(threads + WAITING)), Some(Arc::new(Queue(jobs))));
+        let admitted = Arc::new(Semaphore::new(threads + WAITING));
+        let queue = Some(Arc::new(Queue(jobs)));
         Self { admitted, queue, wait, network: Arc::default() }
     }
 
@@ -303,7 +304,8 @@ pub(crate) struct RuntimeLag {
 
 impl Default for RuntimeLag {
     fn default() -> Self {
-        let (last, origin) = (AtomicU64::new(0), Instant::now());
+        let last = AtomicU64::new(0);
+        let origin = Instant::now();
         Self { origin, last, late: AtomicBool::new(false), asked: AtomicBool::new(false), runs: AtomicBool::new(false) }
     }
 }

@@ -58,7 +58,8 @@ impl Services {
 }
 
 fn check(floors: &BTreeMap<TypeName, Floor>) -> Result<(), Error> {
-    let (count, most) = (floors.len(), limits::FLOORS_PER_STORE);
+    let count = floors.len();
+    let most = limits::FLOORS_PER_STORE;
     if count > most {
         let message = format!("the request has {count} floors, but the limit is {most}");
         return Err(Error::new(ErrorCode::InvalidArgument, message));

@@ -77,7 +77,8 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
         "bulk" => services.check_bulk(call(), &consistency, vec![member(), view()], Explain::No).await?.raised,
         "expand" => services.expand(call(), &consistency, document(), permission()).await?.raised,
         "resources" => {
-            let (resource_type, subject) = (name("document"), view().subject);
+            let resource_type = name("document");
+            let subject = view().subject;
             let question = ResourceQuestion { resource_type, permission: permission(), subject };
             let context = CaveatContext::default();
             let request =

@@ -120,7 +120,8 @@ mod tests {
 
     fn delete(name: &str, limit: usize) -> DeleteTuples {
         let filter = TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() };
-        let (preconditions, metadata_json) = (Vec::new(), String::new());
+        let preconditions = Vec::new();
+        let metadata_json = String::new();
         DeleteTuples { filter, preconditions, limit, allow_partial: true, cursor: None, metadata_json, key: key(name) }
     }
 

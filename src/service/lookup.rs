@@ -112,7 +112,9 @@ impl LookupResources {
             subject.object.object_id.as_str(),
             subject.relation.as_ref().map_or("", RelationName::as_str),
         ];
-        let (consistency, context, limit) = (&self.consistency, &self.context.to_string(), self.limit);
+        let consistency = &self.consistency;
+        let context = &self.context.to_string();
+        let limit = self.limit;
         let digest = Digest::of(call.store, PagedRead::Resources { names, consistency, context, limit });
         digest.under(call.version).at(call.past.at).with(&self.contextual)
     }
@@ -128,7 +130,9 @@ impl Services {
             self.resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope).await?;
         let basis = self.with_later_suspensions(call, basis).await?;
         let basis = self.with_contextual(call, basis, &request.contextual).await?;
-        let (now, zookie, raised) = (basis.now, basis.zookie, basis.raised.clone());
+        let now = basis.now;
+        let zookie = basis.zookie;
+        let raised = basis.raised.clone();
         let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
         let LookupResources { question, context, limit, .. } = request;
         let version = basis.version_of_list(&question.subject.object);
@@ -152,7 +156,7 @@ impl Services {
                 Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
             };
         let advice = "continue after the last cursor";
-        let batches = self.stream_lookup(call, (basis, version), advice, begin, next).await?;
+        let batches = self.stream_lookup(call, basis, version, advice, begin, next).await?;
         Ok(ResourceStream { zookie, raised, batches })
     }
 
@@ -161,7 +165,8 @@ impl Services {
         let scope = AnswerTypes::Type(&request.question.resource.object_type);
         let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
         let basis = self.basis_of_question(call, state, scope).await?;
-        let (zookie, raised) = (basis.zookie, basis.raised.clone());
+        let zookie = basis.zookie;
+        let raised = basis.raised.clone();
         let LookupSubjects { question, context, wildcards, .. } = request;
         let version = basis.version_of_list(&question.resource);
         let mut check_context = basis.check_context(context);
@@ -177,7 +182,7 @@ impl Services {
                 batch.retain(|found| wildcards || !found.id.is_wildcard());
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-        let batches = self.stream_lookup(call, (basis, version), "ask again", begin, next).await?;
+        let batches = self.stream_lookup(call, basis, version, "ask again", begin, next).await?;
         Ok(SubjectStream { zookie, raised, batches })
     }
 
@@ -191,7 +196,8 @@ impl Services {
     ) -> Result<ExpandAnswer, Error> {
         let types = AnswerTypes::Type(&resource.object_type);
         let basis = self.basis_of_question(call, state.into(), types).await?;
-        let (zookie, raised) = (basis.zookie, basis.raised.clone());
+        let zookie = basis.zookie;
+        let raised = basis.raised.clone();
         let expand = move |waiter: &CancelToken| {
             let ready = basis.ready(basis.version_of_list(&resource))?;
             let tuples = basis.view.tuples();

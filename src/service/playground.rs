@@ -43,7 +43,8 @@ impl Services {
     /// Splits the first of `files` into its sections.
     pub async fn split_file(&self, call: Call, files: SentFiles) -> Result<Result<Sections, ValidationProblem>, Error> {
         self.with_turn(call, files, |_, path, text, _| {
-            text.and_then(|text| quorate_validation::sections(path, &text)).map_err(|problem| problem.of(path.to_owned()))
+            text.and_then(|text| quorate_validation::sections(path, &text))
+                .map_err(|problem| problem.of(path.to_owned()))
         })
         .await
     }

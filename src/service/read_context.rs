@@ -164,7 +164,8 @@ impl ReadContext {
 impl Services {
     /// A basis that meets `requirement`, and the staleness bound of the request.
     pub(crate) async fn basis(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
-        let (views, beside) = (self.views()?, call.staleness.requirement()?);
+        let views = self.views()?;
+        let beside = call.staleness.requirement()?;
         let demand = ViewRequirements::unraised(requirement, beside, views.ceiling());
         let view = self.view(call, &demand).await?;
         self.with_version(call, requirement, view, None).await
@@ -186,7 +187,8 @@ impl Services {
         if call.past.is_declared {
             return Box::pin(self.basis_as_asked(call, consistency)).await;
         }
-        let (views, requirement) = (self.views()?, self.requirement(call, consistency).await?);
+        let views = self.views()?;
+        let requirement = self.requirement(call, consistency).await?;
         let beside = call.staleness.requirement()?;
         let mut floors = views.floors(call.store);
         for _ in 0..ATTEMPTS {
@@ -264,7 +266,8 @@ impl Services {
     fn basis_of(&self, call: Call, view: Arc<dyn ReadView>, raised: Option<RaisedFloor>) -> Result<ReadContext, Error> {
         // A node that returns a view knows every deletion of a store up to it, and no deletion is undone.
         self.require_store(call.store)?;
-        let (zookie, now) = (self.zookie(call.store, view.revision())?, call.past.at.unwrap_or(self.views()?.now()));
+        let zookie = self.zookie(call.store, view.revision())?;
+        let now = call.past.at.unwrap_or(self.views()?.now());
         let releases = view.metadata().releases()?;
         let pinned = call.version.map(|id| released(id, releases.as_deref(), view.revision())).transpose()?;
         let suspended = self.views()?.suspensions().subjects(call.store, view.revision(), false);
@@ -376,7 +379,8 @@ impl Services {
         call: Call,
         mut basis: ReadContext,
     ) -> Result<ReadContext, Error> {
-        let (views, at) = (self.views()?, basis.view.revision());
+        let views = self.views()?;
+        let at = basis.view.revision();
         if !basis.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
             return Ok(basis);
         }
@@ -403,7 +407,8 @@ impl Services {
         if contextual.is_empty() {
             return Ok(basis);
         }
-        let (judged, tuples) = (basis.clone(), contextual.to_vec());
+        let judged = basis.clone();
+        let tuples = contextual.to_vec();
         let judge = move || {
             let ready = judged.in_force()?;
             tuples.iter().try_for_each(|tuple| {
@@ -565,7 +570,9 @@ mod tests {
         services.write_tuples(call(), write).await.expect("valid");
         let check = async |with: &[&str]| {
             let asked = key("document:plan#view@user:ada");
-            let (resource, permission, subject) = (asked.resource, asked.relation, asked.subject);
+            let resource = asked.resource;
+            let permission = asked.relation;
+            let subject = asked.subject;
             let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
             let state = QuestionState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
             services.check(call(), state, item, Explain::No).await.map(|answer| answer.answer.decision)
@@ -590,7 +597,9 @@ mod tests {
     fn a_requirement_follows_the_mode_and_the_lineage() {
         let token =
             |lineage| Zookie { lineage, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
-        let (own, foreign, lost) = (token(1), token(2), token(3));
+        let own = token(1);
+        let foreign = token(2);
+        let lost = token(3);
         let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
         let kinship = |zookie: Zookie| match zookie.lineage {
             1 => Ok(ZookieOrigin::Shared),

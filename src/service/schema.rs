@@ -123,7 +123,9 @@ impl Services {
             ExpirationClock::OwnClock => basis.now,
             ExpirationClock::LogTime => self.views()?.log_time(),
         };
-        let (new, level, changes) = (Arc::clone(new), self.views()?.level(), self.changes()?);
+        let new = Arc::clone(new);
+        let level = self.views()?.level();
+        let changes = self.changes()?;
         let judge = move || {
             if let Some(reason) = unreadable_at(level, &new) {
                 let message = format!("the schema was not changed: {reason}");
@@ -132,10 +134,13 @@ impl Services {
             if let Some((rollout, _)) = basis.rollout() {
                 return Ok(Precheck::Refused(under_way(rollout.version)));
             }
-            let (current, view) = (basis.in_force()?, &basis.view);
+            let current = basis.in_force()?;
+            let view = &basis.view;
             if call.language == Language::Openfga {
                 // A model ignores the relationships that it does not accept, so they cannot prevent it.
-                let (replaces, at, expired_by) = (basis.judged_by(current.revision), view.revision(), TimestampMs(0));
+                let replaces = basis.judged_by(current.revision);
+                let at = view.revision();
+                let expired_by = TimestampMs(0);
                 return Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards: Vec::new(), at, expired_by }));
             }
             if let Some(refused) = never_allowed(current.schema(), &new).into_iter().next() {
@@ -157,7 +162,8 @@ impl Services {
                 let filters = FilterIndex::new(guards.iter().map(|guard| &guard.filter).enumerate());
                 moved_on(&*changes, call.store, view.revision(), &filters, call.deadline)
             };
-            let (replaces, expired_by) = (basis.judged_by(current.revision), orphans.expired_by);
+            let replaces = basis.judged_by(current.revision);
+            let expired_by = orphans.expired_by;
             Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards, at, expired_by }))
         };
         self.pool.run(call.deadline, judge).await

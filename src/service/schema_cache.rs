@@ -166,7 +166,8 @@ impl SchemaCache {
 
     fn make_kept(&self, store: StoreId, view: &dyn ReadView, kept_at: Revision) -> Result<ReadySchema, Error> {
         let missing = || Error::new(ErrorCode::Internal, format!("the schema stored at {kept_at} is missing"));
-        let (stored, current) = (view.metadata().kept_schema(kept_at)?.ok_or_else(missing)?, self.of(store, view)?);
+        let stored = view.metadata().kept_schema(kept_at)?.ok_or_else(missing)?;
+        let current = self.of(store, view)?;
         // A kept schema does not record its language, which is that of its store.
         let language = if current.model.is_some() { Language::Openfga } else { stored.language };
         let stored = StoredSchema { language, ..stored };
@@ -283,7 +284,9 @@ mod tests {
             batch.commit(Revision::new(at)).expect("commits");
         }
         let view = |at| store.view(StoreId::DEFAULT, Revision::new(at)).expect("there");
-        let (cache, first, second) = (SchemaCache::default(), view(1), view(2));
+        let cache = SchemaCache::default();
+        let first = view(1);
+        let second = view(2);
         let ask = |view: &Arc<dyn ReadView>| cache.of(StoreId::DEFAULT, view.as_ref()).expect("valid");
         // As if another thread took long to prepare the first version.
         let turn = cache.turn(Key { store: StoreId::DEFAULT, revision: Some(Revision::new(1)), beside: None });

@@ -91,7 +91,8 @@ fn detail<'d>(details: &'d Details, name: &str) -> &'d str {
 
 /// Which stored values a new model no longer accepts, for people.
 fn unfitting(details: &Details) -> String {
-    let (condition, parameter) = (detail(details, "caveat_name"), detail(details, "parameter_name"));
+    let condition = detail(details, "caveat_name");
+    let parameter = detail(details, "parameter_name");
     let change = match detail(details, "operation") {
         "remove_parameter" => "is gone",
         _ => "has another type",
@@ -104,7 +105,8 @@ fn unfitting(details: &Details) -> String {
 /// What a new model no longer accepts, for people.
 fn unaccepted(details: &Details) -> String {
     let detail = |name| detail(details, name);
-    let (object_type, relation) = (detail("resource_type"), detail("relation"));
+    let object_type = detail("resource_type");
+    let relation = detail("relation");
     match detail("operation") {
         "delete_object_definition" => format!("the type `{object_type}` no longer exists"),
         "delete_relation_reverse_check" => format!("the relation `{object_type}#{relation}` no longer exists"),

@@ -84,7 +84,8 @@ impl Services {
     ) -> Result<SchemaVersions, Error> {
         let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
         let latest = self.basis(call, Requirement::FullyConsistent).await?;
-        let (zookie, rollout) = (latest.zookie, latest.rollout().map(|(rollout, _)| rollout));
+        let zookie = latest.zookie;
+        let rollout = latest.rollout().map(|(rollout, _)| rollout);
         let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
         kept.sort_by_key(|version| Reverse(version.id));
         let view = Arc::clone(&latest.view);
@@ -140,9 +141,11 @@ impl Services {
         from: SchemaVersionId,
         to: SchemaVersionId,
     ) -> Result<Vec<SchemaChange>, Error> {
-        let (from, to) = (self.version(call, from).await?, self.version(call, to).await?);
+        let from = self.version(call, from).await?;
+        let to = self.version(call, to).await?;
         let diff = move || {
-            let (from, to) = (from.schema()?, to.schema()?);
+            let from = from.schema()?;
+            let to = to.schema()?;
             diff(&from, &to)
         };
         self.pool.run(call.deadline, diff).await
@@ -189,7 +192,8 @@ impl Services {
         latest: &ReadContext,
         id: SchemaVersionId,
     ) -> Result<Option<ResolvedVersion>, Error> {
-        let (version, brought) = (SchemaChoice::InForce, id.written_at());
+        let version = SchemaChoice::InForce;
+        let brought = id.written_at();
         // Most came into force when they were written.
         if brought < latest.zookie.revision
             && let Some(basis) = self.back(call, latest, brought).await?
@@ -206,10 +210,7 @@ impl Services {
             if stored.id() == id {
                 return Ok(Some(ResolvedVersion { basis, version, stored }));
             }
-            next = match stored.revision > brought {
-                true => self.before(call, &basis, stored.revision).await?,
-                false => None,
-            };
+            next = if stored.revision > brought { self.before(call, &basis, stored.revision).await? } else { None };
         }
         Ok(None)
     }
@@ -237,7 +238,8 @@ impl Services {
         if stored.language == Language::Spicedb {
             return Ok(None);
         }
-        let (view, after) = (Arc::clone(&basis.view), Revision::new(stored.revision.index().saturating_add(1)));
+        let view = Arc::clone(&basis.view);
+        let after = Revision::new(stored.revision.index().saturating_add(1));
         let newest = self.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
         Ok(newest.map(|model| model.id))
     }

@@ -168,7 +168,8 @@ mod tests {
 
     async fn check(services: &Services, call: Call, text: &str) -> Result<quorate_core::model::Decision, Error> {
         let key = key(text);
-        let (permission, context) = (key.relation, quorate_core::caveat::CaveatContext::new());
+        let permission = key.relation;
+        let context = quorate_core::caveat::CaveatContext::new();
         let item = CheckItem { resource: key.resource, permission, subject: key.subject, context };
         Ok(services.check(call, &Consistency::FullyConsistent, item, Explain::No).await?.answer.decision)
     }
@@ -206,7 +207,8 @@ mod tests {
         const TUPLE: &str = "document:a#viewer@user:b";
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::STORES);
-        let (one, other) = (created(&services, "one").await, created(&services, "other").await);
+        let one = created(&services, "one").await;
+        let other = created(&services, "other").await;
         for store in [one, other, call()] {
             let unknown = services.read_schema(store).await.expect_err("none was written there");
             assert_eq!(unknown.code, ErrorCode::SchemaNotFound);

@@ -170,9 +170,11 @@ impl Services {
     ) -> Result<Vec<ObjectRef>, Error> {
         let view = self.views()?.view(call.store, Requirement::AtLeastAsFresh(at), call.deadline).await?;
         let search = move || {
-            let (tuples, mut unknown) = (view.tuples(), Vec::new());
+            let tuples = view.tuples();
+            let mut unknown = Vec::new();
             for subject in subjects {
-                let (subject_type, subject_id) = (subject.object_type.clone(), Some(subject.object_id.clone()));
+                let subject_type = subject.object_type.clone();
+                let subject_id = Some(subject.object_id.clone());
                 let named = SubjectFilter { subject_type, subject_id, relation: SubjectRelationFilter::Direct };
                 let filter = TupleFilter { subject: Some(named), ..TupleFilter::default() };
                 // It has visited all only if there is none.
@@ -190,7 +192,8 @@ impl Services {
 const SEARCHED_ROWS: usize = 100;
 
 fn check_subjects(subjects: &BTreeSet<ObjectRef>) -> Result<(), Error> {
-    let (count, most) = (subjects.len(), limits::SUSPENDED_PER_CALL);
+    let count = subjects.len();
+    let most = limits::SUSPENDED_PER_CALL;
     if !(1..=most).contains(&count) {
         return Err(Error::new(
             ErrorCode::InvalidArgument,

@@ -254,7 +254,8 @@ pub fn limits() -> ServiceLimits {
 /// A call to the default store, with ample time.
 pub fn call() -> Call {
     let deadline = Instant::now() + Duration::from_secs(20);
-    let (language, staleness) = (Language::Spicedb, StalenessBound::None);
+    let language = Language::Spicedb;
+    let staleness = StalenessBound::None;
     Call { store: STORE, language, deadline, stream_deadline: None, staleness, version: None, past: Past::default() }
 }
 
@@ -264,7 +265,8 @@ pub fn key(text: &str) -> TupleKey {
     let (relation, subject) = rest.split_once('@').expect("has a subject");
     let (subject, subject_relation) = subject.split_once('#').unwrap_or((subject, ""));
     let object = |text: &str| text.split_once(':').map(|(kind, id)| (kind.to_owned(), id.to_owned())).expect("type:id");
-    let ((resource_type, resource_id), (subject_type, subject_id)) = (object(resource), object(subject));
+    let (resource_type, resource_id) = object(resource);
+    let (subject_type, subject_id) = object(subject);
     TupleKey {
         resource: ObjectRef::new(&resource_type, &resource_id).expect("valid"),
         relation: RelationName::new(relation).expect("valid"),

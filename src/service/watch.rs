@@ -117,7 +117,9 @@ impl Services {
             }
         };
         let basis = self.basis(call, requirement).await?;
-        let (store, view, filters) = (basis.store, Arc::clone(&basis.view), watch.filters.clone());
+        let store = basis.store;
+        let view = Arc::clone(&basis.view);
+        let filters = watch.filters.clone();
         let check_names = move || {
             let ready = basis.schema()?;
             filters.iter().try_for_each(|filter| ready.schema().check_filter(filter))
@@ -156,7 +158,8 @@ impl Services {
 }
 
 fn check_shape(watch: &Watch) -> Result<(), Error> {
-    let (given, most) = (watch.object_types.len().max(watch.filters.len()), limits::WATCH_FILTERS);
+    let given = watch.object_types.len().max(watch.filters.len());
+    let most = limits::WATCH_FILTERS;
     if given > most {
         let message = format!("the watch has {given} filters, but the limit is {most}");
         return Err(Error::new(ErrorCode::InvalidFilter, message));
@@ -244,7 +247,8 @@ impl Watcher {
         if let Some(known) = self.changes.remembered(self.store, after, TRANSACTIONS_AT_ONCE).map_err(Some)? {
             return Ok(known);
         }
-        let (source, store) = (Arc::clone(&self.changes), self.store);
+        let source = Arc::clone(&self.changes);
+        let store = self.store;
         let read = move |_: &CancelToken| source.changes(store, after, TRANSACTIONS_AT_ONCE);
         self.step(events, read).await
     }
@@ -296,7 +300,8 @@ impl Watcher {
         for (position, filter) in filters.iter().enumerate() {
             let mut after = None;
             loop {
-                let (view, filter) = (Arc::clone(&view), filter.clone());
+                let view = Arc::clone(&view);
+                let filter = filter.clone();
                 let page = move |_: &CancelToken| page_of(view.as_ref(), &filter, after.as_ref());
                 let (tuples, next) = self.step(events, page).await?;
                 let now = self.views.now();

@@ -35,9 +35,10 @@ impl IssuerAddress {
     /// system's.
     pub fn new(issuer: &str, ca: Option<PathBuf>) -> Result<Self, String> {
         let has_query = Target::parse(issuer, true)?.uri.query().is_some();
-        match has_query || issuer.ends_with(DESCRIPTION) {
-            true => Err(format!("{issuer} is not the address of an issuer; write what `iss` says in its tokens")),
-            false => Ok(Self { issuer: issuer.to_owned(), ca }),
+        if has_query || issuer.ends_with(DESCRIPTION) {
+            Err(format!("{issuer} is not the address of an issuer; write what `iss` says in its tokens"))
+        } else {
+            Ok(Self { issuer: issuer.to_owned(), ca })
         }
     }
 

@@ -45,10 +45,12 @@ impl<T> ExpiringBody<T> {
     fn expire(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         // Dropping the stream ends the work for it.
         (self.body, self.has_ended) = (Body::empty(), true);
-        let (status, mut trailers) = (Status::unauthenticated(EXPIRED), http::HeaderMap::new());
-        let frame = match self.is_answer {
-            true => status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)),
-            false => Err(status),
+        let status = Status::unauthenticated(EXPIRED);
+        let mut trailers = http::HeaderMap::new();
+        let frame = if self.is_answer {
+            status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        } else {
+            Err(status)
         };
         Poll::Ready(Some(frame))
     }

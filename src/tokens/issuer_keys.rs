@@ -76,7 +76,8 @@ impl IssuerKeys {
     /// The keys at `address`, none of which is known yet.
     #[must_use]
     pub fn new(address: IssuerAddress) -> Arc<Self> {
-        let (fetched, is_fetching) = (ArcSwapOption::empty(), watch::Sender::new(false));
+        let fetched = ArcSwapOption::empty();
+        let is_fetching = watch::Sender::new(false);
         Arc::new(Self { address, fetched, is_fetching, asked_by_token: Mutex::new(None), file: OnceLock::new() })
     }
 
@@ -145,7 +146,8 @@ impl IssuerKeys {
             let own = Arc::clone(self);
             runtime.spawn(async move {
                 if let Err(error) = own.fetch().await {
-                    let (issuer, usable) = (&own.address.issuer, own.current(now_s()).is_some());
+                    let issuer = &own.address.issuer;
+let usable = own.current(now_s()).is_some();
                     tracing::event!(target: LOG_TARGET, Level::WARN, %issuer, %error, has_earlier_keys = usable, "cannot fetch the keys of an issuer");
                 }
                 own.is_fetching.send_replace(false);
@@ -157,7 +159,8 @@ impl IssuerKeys {
     async fn fetch(&self) -> Result<(), String> {
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, self.address.fetch_keys()).await;
         let jwks = fetched.map_err(|_| format!("no answer within {FETCH_TIMEOUT:?}"))??;
-        let (keys, at_s) = (Keys::read(&jwks).map_err(|error| error.to_string())?, now_s());
+        let keys = Keys::read(&jwks).map_err(|error| error.to_string())?;
+        let at_s = now_s();
         let same = self.fetched.load_full().map(|before| Arc::clone(&before.keys)).filter(|before| **before == keys);
         if same.is_none() {
             tracing::event!(target: LOG_TARGET, Level::INFO, issuer = %self.address.issuer, count = keys.keys.len(), "new keys of an issuer");
@@ -243,7 +246,8 @@ mod tests {
 
     #[tokio::test]
     async fn saved_keys_count_for_a_day_and_only_for_their_issuer() {
-        let (folder, (address, _)) = (tempfile::tempdir().expect("a folder"), issuer("").await);
+        let folder = tempfile::tempdir().expect("a folder");
+        let (address, _) = issuer("").await;
         let start = |address: &IssuerAddress| {
             let keys = IssuerKeys::new(address.clone());
             keys.keep_in(folder.path());

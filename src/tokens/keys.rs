@@ -130,7 +130,8 @@ fn of_jwk(key: &Value) -> Option<Key> {
     let text = |name: &str| key.get(name).and_then(Value::as_str);
     let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
     let point = |size: usize| {
-        let (x, y) = (bytes("x")?, bytes("y")?);
+        let x = bytes("x")?;
+        let y = bytes("y")?;
         (x.len() == size && y.len() == size).then(|| [&[4], &x[..], &y[..]].concat())
     };
     let material = match (text("kty")?, text("crv")) {

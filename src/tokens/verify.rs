@@ -142,7 +142,8 @@ fn object(part: &str) -> Result<Map<String, Value>, TokenFault> {
 
 fn judge(claims: &Map<String, Value>, settings: &JwtSettings, now: u64) -> Result<(), TokenFault> {
     let time = |name: &str| claims.get(name).map(|time| time.as_f64().ok_or(TokenFault::Time)).transpose();
-    let (now, leeway) = (now as f64, LEEWAY_S as f64);
+    let now = now as f64;
+    let leeway = LEEWAY_S as f64;
     if now >= time("exp")?.ok_or(TokenFault::Endless)? + leeway {
         return Err(TokenFault::Expired);
     }

@@ -95,7 +95,8 @@ fn differences(expected: &ExpectedSubject, found: &Membership) -> Vec<String> {
     let mut differences = Vec::new();
     if expected.conditional != found.conditional {
         let so = |conditional: bool| if conditional { "only under conditions" } else { "without conditions" };
-        let (wanted, is) = (so(expected.conditional), so(found.conditional));
+        let wanted = so(expected.conditional);
+        let is = so(found.conditional);
         differences.push(format!("expected {subject} {wanted}, found it {is}"));
     }
     let mut excluded = expected.excluded.clone();

@@ -34,7 +34,8 @@ pub fn store_data(
     files: &[(PathBuf, String)],
     warnings: &mut Vec<ValidationProblem>,
 ) -> Result<Vec<StoreData>, ValidationProblem> {
-    let (mut stores, mut default) = (Vec::new(), DefaultStore::default());
+    let mut stores = Vec::new();
+    let mut default = DefaultStore::default();
     for (path, text) in files {
         let read = match openfga::kind(path, text) {
             Some(kind) => openfga::store_data(environment, kind, path, text).map(|store| stores.push(store)),
@@ -147,7 +148,8 @@ pub(crate) fn all(mut records: impl Records<Item = Tuple>) -> Result<Vec<(usize,
             Ok(None) => return Ok(found),
             Err(error) => {
                 // The message need not repeat the line.
-                let (line, message) = (error.line(), error.to_string());
+                let line = error.line();
+                let message = error.to_string();
                 let message = message.strip_prefix(&format!("line {line}: ")).unwrap_or(&message);
                 return Err(ValidationProblem::at_line(as_line(line), message));
             }

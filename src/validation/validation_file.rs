@@ -71,7 +71,9 @@ pub(crate) struct Expectation {
 impl ValidationFile {
     pub(crate) fn parse(text: &str) -> Result<Self, ValidationProblem> {
         yaml::read(text, |root| {
-            let (mut document, mut inline, mut named) = (Self::default(), Text::default(), None);
+            let mut document = Self::default();
+            let mut inline = Text::default();
+            let mut named = None;
             for (name, node) in root.members("a validation file")? {
                 match name.text.as_str() {
                     "schema" => inline = schema(node, text)?,

@@ -85,7 +85,8 @@ impl Builder {
                 Ok(())
             }
             Event::SequenceStart(anchor, tag) | Event::MappingStart(anchor, tag) => {
-                let (extent, is_foreign) = (Extent { bytes: VALUE_BYTES, depth: 1 }, is_foreign(tag.as_deref()));
+                let extent = Extent { bytes: VALUE_BYTES, depth: 1 };
+                let is_foreign = is_foreign(tag.as_deref());
                 self.check_depth(lines.0, extent)?;
                 self.open.push(OpenValue { line: lines.0, anchor, is_foreign, items: Vec::new(), extent });
                 Ok(())
@@ -187,7 +188,8 @@ fn mapping(items: Vec<Value>) -> Result<Data, ValidationProblem> {
 /// Describes a syntax error. Names a character nearby that only looks like the right one: the parser takes it for a part
 /// of a name or a text, and stops later, often in the next line. The parser saw `added` more characters in the first line.
 fn wrong(text: &str, added: usize, error: &ScanError) -> ValidationProblem {
-    let (line, column) = (error.marker().line(), error.marker().col() + 1);
+    let line = error.marker().line();
+    let column = error.marker().col() + 1;
     let column = if line == 1 { column.saturating_sub(added) } else { column };
     let before: Vec<&str> = text.lines().take(line).collect();
     let mut near = before.iter().enumerate().rev().filter(|(_, text)| !text.trim().is_empty()).take(2);

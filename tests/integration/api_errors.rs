@@ -280,7 +280,8 @@ async fn refusals_have_their_codes_and_reasons_on_every_node() {
             };
             let reason = reason_of(&status).unwrap_or_default();
             if status.code() != row.code || reason != row.reason {
-                let (code, message) = (status.code(), status.message());
+                let code = status.code();
+                let message = status.message();
                 complaints.push(format!(
                     "{} ({place}): {:?} {:?} expected, got {code:?} {reason:?}: {message}",
                     row.name, row.code, row.reason

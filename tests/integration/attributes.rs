@@ -29,12 +29,14 @@ definition document {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_examples_give_their_answers() {
-    let (docs, folder) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"), tempfile::tempdir().expect("a folder"));
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let folder = tempfile::tempdir().expect("a folder");
     let page = std::fs::read_to_string(docs.join("attributes.md")).expect("readable");
     let expected = "validation:\n  file:f1#read:\n    - '[user:ann] is <team:audit#member>/<user:ann#clearance>'\n";
     let mut files = Vec::new();
     for (number, block) in page.split("```yaml\n").skip(1).enumerate() {
-        let (text, path) = (block.split("```").next().expect("a block"), folder.path().join(format!("{number}.yaml")));
+        let text = block.split("```").next().expect("a block");
+        let path = folder.path().join(format!("{number}.yaml"));
         std::fs::write(&path, [text, if text.contains("file:f1") { expected } else { "" }].concat()).expect("writable");
         files.push(path);
     }
@@ -145,7 +147,8 @@ async fn listed(client: &Client, permission: &str) -> usize {
 #[ignore = "a measurement"]
 async fn calls_cost_little() {
     let cluster = Cluster::form(1).await;
-    let (node, client) = (&cluster.nodes[0], cluster.client(0));
+    let node = &cluster.nodes[0];
+    let client = cluster.client(0);
     client.write_schema(SCHEMA).await.expect("valid");
     client.write([touch("user:ann#clearance@int:5"), touch("user:ann#unit@string:surgery")]).await.expect("valid");
     for rest in ["viewer@user:ann", "listed@user:ann", "level@int:3", "unit@string:surgery"] {

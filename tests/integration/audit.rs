@@ -134,7 +134,8 @@ fn blake3(text: &str) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_not_let_in_is_recorded_and_a_flood_of_them_is_not() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, keys) = (folder.path().join("audit.log"), folder.path().join("keys.toml"));
+    let path = folder.path().join("audit.log");
+    let keys = folder.path().join("keys.toml");
     let file = keys.display().to_string();
     let ran = run(&["key", "create", "reader", "--scope", "read", "--append-to", &file], LIMIT).await;
     let cluster = Cluster::form_with(1, settings(&path, &["--key-file", &file])).await;
@@ -200,7 +201,8 @@ async fn a_file_that_was_moved_away_is_begun_anew_and_one_that_cannot_be_is_no_s
         let path = home.path.join("audit.log");
         let flags = ["--metrics-listen", "127.0.0.1:0", "--audit-required", if required { "true" } else { "false" }];
         let cluster = Cluster::form_with(1, settings(&path, &flags)).await;
-        let (node, client) = (&cluster.nodes[0], cluster.client(0));
+        let node = &cluster.nodes[0];
+        let client = cluster.client(0);
         let moved = home.path.join("audit.log.moved");
         fs::rename(&path, &moved).unwrap();
         node.inflict(Fault::Hangup);

@@ -92,8 +92,8 @@ async fn the_published_decisions_come_out_right() {
     node.replay("todo", include_str!("authzen/todo.jsonl"));
     node.fill("search", include_str!("authzen/search.zed"), include_str!("authzen/search.txt")).await;
     node.replay("search", include_str!("authzen/search.jsonl"));
-    let (schema, relationships) =
-        (include_str!("authzen/certification.zed"), include_str!("authzen/certification.txt"));
+    let schema = include_str!("authzen/certification.zed");
+    let relationships = include_str!("authzen/certification.txt");
     node.fill("certification", schema, relationships).await;
     node.replay("certification", include_str!("authzen/certification.jsonl"));
     pages_and_descriptions(&node).await;
@@ -111,7 +111,8 @@ async fn pages_and_descriptions(node: &Node) {
         request["action"] = json!({ "name": "view" });
         let (_, whole, zookie) = ask(&path, &request);
         assert!(zookie.is_some() && whole["page"]["next_token"] == "", "{whole}");
-        let (mut found, mut pages) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut pages = 0;
         loop {
             request["page"]["limit"] = json!(3);
             let (code, page, _) = ask(&path, &request);

@@ -104,7 +104,8 @@ async fn a_backup_under_load_comes_back_as_it_was() {
     // A second one of the same node has nearly all it needs.
     let second = backup(&cluster, follower, &repository).await;
     let third = backup(&cluster, follower, &repository).await;
-    let (all, fetched) = (third["files"].as_u64().unwrap(), third["fetched_files"].as_u64().unwrap());
+    let all = third["files"].as_u64().unwrap();
+    let fetched = third["fetched_files"].as_u64().unwrap();
     assert!(second["index"].as_u64() > said["index"].as_u64(), "{second}");
     assert!(fetched < all, "nothing was written in between: {third}");
     assert!(second["fetched_files"].as_u64() < second["files"].as_u64(), "{second}");
@@ -321,7 +322,8 @@ async fn a_backup_that_is_broken_off_leaves_nothing_behind() {
     fs::write(repository.join("tmp").join("object"), "half").unwrap();
     assert_eq!(offline("backup list", &["--json"], &[("", &repository)]).await.out, "");
     let again = backup(&cluster, 0, &repository).await;
-    let (fetched, all) = (again["fetched_files"].as_u64().unwrap(), again["files"].as_u64().unwrap());
+    let fetched = again["fetched_files"].as_u64().unwrap();
+    let all = again["files"].as_u64().unwrap();
     assert!(fetched < all, "{whole} {again}");
     assert_eq!(verify(&repository).await.code, Some(0));
     let held = run_at(&cluster, 0, &["backup", "create", "--to", env!("CARGO_TARGET_TMPDIR")]).await;

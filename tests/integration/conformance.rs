@@ -30,7 +30,8 @@ async fn cases_of_other_projects_hold_in_every_way_to_ask() {
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let site = Site { leader: cluster.client(leader), follower: cluster.client(follower) };
-    let (mut ran, mut failures) = (Vec::new(), Vec::new());
+    let mut ran = Vec::new();
+    let mut failures = Vec::new();
     let mut types = BTreeSet::new();
     for (name, case) in cases {
         let wrong = site.run(&case, &mut types).await.unwrap_or_else(|why| vec![why]);

@@ -109,7 +109,8 @@ enum Alterations {
 fn transaction(random: &mut StdRng, alterations: Alterations) -> String {
     let mut sql = String::from("BEGIN;\n");
     for _ in 0..random.random_range(1..6) {
-        let (id, other) = (random.random_range(0..25), random.random_range(0..12));
+        let id = random.random_range(0..25);
+        let other = random.random_range(0..12);
         let statement = match random.random_range(0..alterations as i32) {
             0..12 => {
                 format!("INSERT INTO folders VALUES ({id}, {other}) ON CONFLICT (id) DO UPDATE SET parent_id = {other}")
@@ -415,9 +416,11 @@ async fn lines_are_read_once_whatever_is_sent_again() {
     let line = |key: u32, version: u32, given: &str| {
         format!("{{\"key\":\"{key}\",\"version\":{version},\"relationships\":[{given}]}}\n")
     };
-    let (ada, bob) = ("\"document:a#viewer@user:ada\"", "\"document:a#viewer@user:bob\"");
+    let ada = "\"document:a#viewer@user:ada\"";
+    let bob = "\"document:a#viewer@user:bob\"";
     let run = async |file: &str, more: &[&str]| {
-        let (mapping, file) = (path("hr.toml"), path(file));
+        let mapping = path("hr.toml");
+        let file = path(file);
         let args = ["connect", "run", &mapping, "--source", &file, "--once"];
         let ran = run_at(&cluster, 0, &[&args[..], more].concat()).await;
         let (mut texts, _) = cluster.client(0).read(filter("document"), fully()).await.expect("it answers");
@@ -438,7 +441,8 @@ async fn lines_are_read_once_whatever_is_sent_again() {
         assert_eq!((ran.code, texts), (Some(0), viewers(&["ada"])), "what is older changes nothing: {ran:?}");
     }
     // A wrong command line says so, and leaves the source as it is.
-    let (mapping, database) = (path("hr.toml"), "postgresql://ada@localhost/crm");
+    let mapping = path("hr.toml");
+    let database = "postgresql://ada@localhost/crm";
     let ran = run_at(&cluster, 0, &["connect", "run", &mapping, "--source", database]).await;
     assert!(ran.code == Some(2) && ran.err.contains("no tables"), "{ran:?}");
     let listed = run_at(&cluster, 0, &["connect", "sources", "list", "--json"]).await;

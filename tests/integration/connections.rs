@@ -102,7 +102,9 @@ async fn thousands_that_say_nothing_keep_nobody_out() {
     let files = node.open_files();
     let old = cluster.client(0);
     let mut watch = begin_watch(&old).await;
-    let (client, gateway, metrics) = (node.client_address.clone(), node.gateway_address(), node.metrics_address());
+    let client = node.client_address.clone();
+    let gateway = node.gateway_address();
+    let metrics = node.metrics_address();
     let held = [silent(&client, 3_000).await, silent(&gateway, 1_000).await, silent(&metrics, 1_000).await];
     assert!(held.iter().map(Vec::len).sum::<usize>() > 4_500);
 
@@ -191,7 +193,9 @@ async fn borne(address: &str, bytes: &'static [u8]) -> Duration {
 async fn who_speaks_slowly_is_not_listened_to_for_ever() {
     let cluster = Cluster::form_with(1, settings(&[])).await;
     let node = &cluster.nodes[0];
-    let (client, gateway, metrics) = (node.client_address.clone(), node.gateway_address(), node.metrics_address());
+    let client = node.client_address.clone();
+    let gateway = node.gateway_address();
+    let metrics = node.metrics_address();
     const SLOW: &[u8] = b"POST /v1/permissions/check HTTP/1.1\r\nhost: a-node-with-a-long-name.example\r\n";
     let all = futures::future::join_all([
         borne(&client, b""),

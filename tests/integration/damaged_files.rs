@@ -9,7 +9,8 @@ async fn each_damaged_file_leads_to_the_runbook() {
     assert!(include_str!("../../docs/runbook.md").contains("\n## A disk is corrupt\n"));
     let mut cluster = Cluster::form(1).await;
     cluster.client(0).snapshot().await.expect("it has a state");
-    let (node, aside) = (&mut cluster.nodes[0], tempfile::tempdir().expect("a folder"));
+    let node = &mut cluster.nodes[0];
+    let aside = tempfile::tempdir().expect("a folder");
     node.stop().await;
     let whole = aside.path().join("whole");
     copy_folder(&node.data, &whole);

@@ -44,7 +44,8 @@ fn check(consistency: Option<Consistency>) -> CheckPermissionRequest {
 /// All calls that need a majority, sent to one node: the name of each call, and its error.
 async fn all_that_need_a_majority(cluster: &Cluster, node: usize) -> Vec<(&'static str, Option<Status>)> {
     let client = cluster.client(node);
-    let (mut permissions, mut consistency) = (client.permissions.clone(), client.consistency.clone());
+    let mut permissions = client.permissions.clone();
+    let mut consistency = client.consistency.clone();
     let mut failed = Vec::new();
     let asked = permissions.check_permission(timed(check(fully()), None)).await;
     failed.push(("a fully consistent check", asked.err()));

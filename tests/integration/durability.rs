@@ -118,7 +118,8 @@ async fn a_node_that_lost_what_it_acknowledged_does_not_take_the_leader_along() 
     cluster.client(leader).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     cluster.assert_same_state().await;
     assert!(cluster.nodes[reverted].stop().await.success());
-    let (data, image) = (cluster.nodes[reverted].data.clone(), cluster.nodes[reverted].data.with_extension("image"));
+    let data = cluster.nodes[reverted].data.clone();
+    let image = cluster.nodes[reverted].data.with_extension("image");
     copy_folder(&data, &image);
     assert_eq!(cluster.nodes[reverted].start().await, "member");
     cluster.client(leader).write([touch("document:plan#banned@user:tom")]).await.unwrap();

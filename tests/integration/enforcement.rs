@@ -171,7 +171,8 @@ async fn a_write_waits_for_points_that_live_and_gives_up_those_that_do_not() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
-    let (near, far) = (cluster.client(others[0]), cluster.client(others[1]));
+    let near = cluster.client(others[0]);
+    let far = cluster.client(others[1]);
     near.write([touch(TUPLE), touch("group:eng#member@user:ada")]).await.expect("valid");
     let point = Point::start(&near, 7, "document#view").await;
     assert_eq!(point.0.lock().relationships, 2, "groups are needed for an answer about documents");
@@ -219,7 +220,8 @@ async fn a_write_waits_only_for_points_that_it_concerns() {
     let cluster = Cluster::form_with(3, Settings { flags, ..Settings::default() }).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
-    let (near, far) = (cluster.client(others[0]), cluster.client(others[1]));
+    let near = cluster.client(others[0]);
+    let far = cluster.client(others[1]);
     let point = Point::start(&near, 7, "group#member").await;
     point.0.lock().holds_on = true;
     let written = write(&far, touch(TUPLE), SETTLE_LIMIT).await;

@@ -55,7 +55,9 @@ async fn all_reads(
     consistency: Option<Consistency>,
 ) -> Vec<(&'static str, Result<Option<String>, Status>)> {
     let item = check_item(CHECK);
-    let (resource, permission, subject) = (item.resource.clone(), item.permission.clone(), item.subject.clone());
+    let resource = item.resource.clone();
+    let permission = item.permission.clone();
+    let subject = item.subject.clone();
     let mut permissions = client.permissions.clone();
     let mut experimental = client.experimental.clone();
     let mut found = Vec::new();
@@ -236,7 +238,9 @@ async fn a_node_that_is_cut_off_keeps_floors_and_answers_no_content_change_check
 /// Whether it is allowed, with everything in the request that could make the answer older.
 async fn content_change_check(client: &Client) -> Result<(bool, String), Status> {
     let item = check_item(CHECK);
-    let (resource, permission, subject) = (item.resource, item.permission, item.subject);
+    let resource = item.resource;
+    let permission = item.permission;
+    let subject = item.subject;
     let mut request = tonic::Request::new(ContentChangeCheckRequest { resource, permission, subject, context: None });
     for (name, value) in [("quorate-max-staleness", "3600s"), ("quorate-local-only", "true")] {
         request.metadata_mut().insert(name, value.parse().expect("plain text"));
@@ -251,7 +255,8 @@ async fn a_content_change_check_sees_every_acknowledged_write_from_every_node() 
     let mut cluster = Cluster::form(3).await;
     cluster.add_learner().await;
     for round in 0..25 {
-        let (writer, asked) = (cluster.client(round % 4), cluster.client((round / 4 + 1) % 4));
+        let writer = cluster.client(round % 4);
+        let asked = cluster.client((round / 4 + 1) % 4);
         let granted = writer.write([touch(TUPLE)]).await.unwrap();
         let (allowed, seen) = content_change_check(&asked).await.unwrap();
         assert!(allowed, "round {round}: granted before it was asked");

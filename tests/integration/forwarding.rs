@@ -99,7 +99,8 @@ async fn assert_only_local_answers(client: &Client, tuple: &str) -> Outcome {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_paused_never_answers_from_its_old_state() {
     let cluster = Cluster::form_with(3, short_requests()).await;
-    let (tuple, check) = ("document:secret#viewer@user:mallory", "document:secret#view@user:mallory");
+    let tuple = "document:secret#viewer@user:mallory";
+    let check = "document:secret#view@user:mallory";
     for round in 0..3 {
         let old = cluster.leader().await;
         let old_client = cluster.client(old);

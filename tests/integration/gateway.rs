@@ -120,7 +120,8 @@ async fn a_write_can_be_repeated_over_http() {
         let request = request.header("quorate-idempotency-key", "one key");
         let response = request.send(json!({ "updates": [update] }).to_string()).expect("the gateway answers");
         let replayed = response.headers().get("quorate-replayed").map(|value| value.to_str().expect("text").to_owned());
-        let (status, mut body) = (response.status().as_u16(), response.into_body());
+        let status = response.status().as_u16();
+        let mut body = response.into_body();
         (status, replayed, body.read_to_string().expect("text"))
     };
     let (status, replayed, first) = write("OPERATION_CREATE");

@@ -209,7 +209,8 @@ async fn leaders_that_die_leave_no_request_with_two_effects_or_none() {
     let settings = Settings { request_timeout_ms: Some(1_000), ..Settings::default() };
     let mut cluster = Cluster::form_with(3, settings).await;
     let start = cluster.client(0).write([touch("document:start#viewer@user:tom")]).await.unwrap();
-    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let done = Arc::new(AtomicUsize::new(0));
     let mut writers = JoinSet::new();
     for writer in 0..6 {
         writers.spawn(create_all(format!("w{writer}"), cluster.clients(), Arc::clone(&stop), Arc::clone(&done)));

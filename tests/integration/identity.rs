@@ -15,7 +15,8 @@ async fn a_wiped_disk_does_not_come_back_under_its_old_id() {
     let settings = Settings { request_timeout_ms: Some(1500), ..Settings::default() };
     let mut cluster = Cluster::form_with(3, settings).await;
     let leader = cluster.leader().await;
-    let (wiped, other) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);
+    let wiped = cluster.others(&[leader])[0];
+    let other = cluster.others(&[leader])[1];
     let client = cluster.client(leader);
     client.write([touch("document:kept#viewer@user:tom")]).await.unwrap();
 
@@ -73,7 +74,8 @@ async fn data_of_another_cluster_is_refused() {
     let victim = ours.others(&[leader])[0];
     assert!(ours.nodes[victim].stop().await.success());
     assert!(theirs.nodes[0].stop().await.success());
-    let (from, to) = (theirs.nodes[0].data.clone(), ours.nodes[victim].data.clone());
+    let from = theirs.nodes[0].data.clone();
+    let to = ours.nodes[victim].data.clone();
     fs::rename(&to, to.with_extension("aside")).unwrap();
     fs::rename(&from, &to).unwrap();
     ours.nodes[victim].start().await;
@@ -170,7 +172,8 @@ async fn a_member_that_could_not_be_started_is_started_by_the_next_join() {
     let late = cluster.prepare_one_more();
     assert_eq!(cluster.nodes[late].start().await, "waiting");
     // In the way of the folder for snapshots, which is needed from the start.
-    let (data, peers) = (cluster.nodes[late].data.clone(), vec![cluster.nodes[0].peer_address.clone()]);
+    let data = cluster.nodes[late].data.clone();
+    let peers = vec![cluster.nodes[0].peer_address.clone()];
     fs::write(data.join("snapshots"), "").unwrap();
     for _ in 0..3 {
         let error = cluster.client(late).join(peers.clone(), false).await.expect_err("it cannot be started");

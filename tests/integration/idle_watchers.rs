@@ -25,7 +25,8 @@ fn begin(client: &Client, object_type: &str) -> impl Future<Output = Streaming<W
 
 /// Processor time that the node takes in [`WHILE`], as a share of one processor.
 async fn share_taken(cluster: &Cluster, node: usize, meanwhile: impl AsyncFn()) -> f64 {
-    let (began, before) = (Instant::now(), cluster.nodes[node].processor_time());
+    let began = Instant::now();
+    let before = cluster.nodes[node].processor_time();
     while began.elapsed() < WHILE {
         meanwhile().await;
         tokio::time::sleep(Duration::from_millis(50)).await;

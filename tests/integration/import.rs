@@ -44,7 +44,9 @@ struct World {
 
 impl World {
     fn of_size(size: u64) -> Self {
-        let (users, groups, folders) = (size / 10, size / 50, size / 100);
+        let users = size / 10;
+        let groups = size / 50;
+        let folders = size / 100;
         // Users and folders take a line each, groups one but for the root, documents two.
         let mut world = Self { users, groups, folders, documents: 0 };
         let rest = size - (users + groups - 1 + folders);

@@ -126,7 +126,8 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
     let narrow =
         create(&file, "narrow --scope read,write --only-call read=CheckPermission --only-store write=acme").await;
     let cluster = cluster_with(&file, 1).await;
-    let (node, gateway) = (&cluster.nodes[0].client_address, cluster.nodes[0].gateway_address());
+    let node = &cluster.nodes[0].client_address;
+    let gateway = cluster.nodes[0].gateway_address();
     let stored = [
         "document:a#parent@folder:f",
         "document:a#viewer@group:eng#member",
@@ -183,15 +184,14 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
         ),
         ("permission expand document:a view", "folder:f#viewer", "user:hidden"),
     ] {
-        let (all, part) = (with(KEY, words).await, with(&docs, words).await);
+        let all = with(KEY, words).await;
+        let part = with(&docs, words).await;
         assert!(all.out.contains(foreign), "{all:?}");
         assert!(part.code == Some(0) && part.out.contains(own) && !part.out.contains(foreign), "{part:?}");
     }
     for words in ["subject suspend TYPE:a --reason test", "subject resume TYPE:a", "relationship log TYPE:a"] {
-        let (allowed, refused) = (
-            with(&docs, &words.replace("TYPE", "document")).await,
-            with(&docs, &words.replace("TYPE", "payment")).await,
-        );
+        let allowed = with(&docs, &words.replace("TYPE", "document")).await;
+        let refused = with(&docs, &words.replace("TYPE", "payment")).await;
         assert!(
             allowed.code == Some(0) && refused.err.contains("this request is about payment"),
             "{allowed:?} {refused:?}"
@@ -205,7 +205,8 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
     assert_eq!(updates, [touch("document:b#viewer@user:ada")]);
     assert_eq!(bound.snapshot().await.expect_err("it is about all types").code(), Code::PermissionDenied);
 
-    let (earlier, narrow) = (Client::with_key(node, Some(&earlier)), Client::with_key(node, Some(&narrow)));
+    let earlier = Client::with_key(node, Some(&earlier));
+    let narrow = Client::with_key(node, Some(&narrow));
     for client in [&earlier, &narrow] {
         assert!(client.check("payment:a#view@user:tom", fully()).await.expect("it may check every type").allowed);
     }

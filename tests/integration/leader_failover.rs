@@ -9,7 +9,8 @@ use crate::harness::{Client, Cluster, Load, Settings, longest_gap, say, touch};
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 fn settings() -> Settings {
-    let (least, most) = (ELECTION_TIMEOUT.as_millis().to_string(), "8000".to_owned());
+    let least = ELECTION_TIMEOUT.as_millis().to_string();
+    let most = "8000".to_owned();
     let flags = ["--election-timeout-min-ms", &least, "--election-timeout-max-ms", &most];
     Settings { flags: flags.map(str::to_owned).to_vec(), ..Settings::default() }
 }

@@ -51,7 +51,8 @@ async fn leadership_goes_to_no_node_that_cannot_have_it() {
     let mut cluster = Cluster::form(3).await;
     let learner = cluster.add_learner().await;
     let leader = cluster.leader_among(&[0, 1, 2]).await;
-    let (leader_id, learner_id) = (cluster.status(leader).await.node_id, cluster.status(learner).await.node_id);
+    let leader_id = cluster.status(leader).await.node_id;
+    let learner_id = cluster.status(learner).await.node_id;
     let client = cluster.client(learner);
     let refused = async |to: u64| {
         let status = client.transfer_leader(to).await.expect_err("it was accepted");
@@ -87,7 +88,8 @@ async fn leadership_goes_to_no_node_that_cannot_have_it() {
 async fn who_changes_members_without_a_leader_is_told_why_it_takes_long() {
     let mut cluster = Cluster::form(2).await;
     let leader = cluster.leader().await;
-    let (lost, other) = (cluster.status(leader).await.node_id.to_string(), cluster.others(&[leader])[0]);
+    let lost = cluster.status(leader).await.node_id.to_string();
+    let other = cluster.others(&[leader])[0];
     cluster.nodes[leader].kill();
     tokio::time::sleep(SILENCE).await;
     let ran = run_at(&cluster, other, &["cluster", "remove", &lost, "--timeout", "6s"]).await;
@@ -144,7 +146,8 @@ async fn what_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let [down, up] = [(leader + 1) % 3, (leader + 2) % 3];
-    let (down_id, up_id) = (cluster.status(down).await.node_id, cluster.status(up).await.node_id);
+    let down_id = cluster.status(down).await.node_id;
+    let up_id = cluster.status(up).await.node_id;
     cluster.nodes[down].kill();
     tokio::time::sleep(SILENCE).await;
     let client = cluster.client(leader);
@@ -336,7 +339,8 @@ async fn a_join_that_waited_while_its_node_was_removed_ends() {
     // Nobody reaches it there, so it comes in and does not get its vote.
     cluster.nodes[late].flags = vec!["--peer-advertise=127.0.0.1:9".into()];
     assert_eq!(cluster.nodes[late].start().await, "waiting");
-    let (joiner, peers) = (cluster.client(late), vec![cluster.nodes[1].peer_address.clone()]);
+    let joiner = cluster.client(late);
+    let peers = vec![cluster.nodes[1].peer_address.clone()];
     let waiting = tokio::spawn(async move { joiner.join(peers, false).await });
     eventually("it is a member without a vote", SETTLE_LIMIT, async || match members(&cluster, 0).await {
         (voters, learners) if voters == [1, 2, 3] && learners == [4] => Ok(()),

@@ -39,7 +39,8 @@ fn settings() -> Settings {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn figures_follow_what_happens() {
     let cluster = Cluster::form_with(3, settings()).await;
-    let (operator, leader) = (Operator::new(), cluster.leader().await);
+    let operator = Operator::new();
+    let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let client = cluster.client(follower);
     client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();
@@ -68,7 +69,8 @@ async fn figures_follow_what_happens() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_cut_off_is_not_ready() {
     let cluster = Cluster::form_with(3, settings()).await;
-    let (operator, leader) = (Operator::new(), cluster.leader().await);
+    let operator = Operator::new();
+    let leader = cluster.leader().await;
     for alone in [leader, cluster.others(&[leader])[0]] {
         let ready = async |expected: u16| {
             eventually("what the node says of itself", PATIENCE, async || {

@@ -96,7 +96,8 @@ async fn a_client_sees_what_it_wrote_on_every_node() {
 
     let mut fga =
         OpenFgaServiceClient::connect(format!("http://{}", cluster.nodes[1].client_address)).await.expect("up");
-    let (store_id, user) = (id.clone(), "user:3".to_owned());
+    let store_id = id.clone();
+    let user = "user:3".to_owned();
     let list = ListObjectsRequest {
         store_id: store_id.clone(),
         r#type: "document".to_owned(),
@@ -181,7 +182,8 @@ async fn the_age_of_a_tuple_and_changes_since_a_time_are_right_or_refused() {
     let all = [&all[..], &["user:new TUPLE_OPERATION_WRITE"]].concat();
     let token =
         client.done(Method::GET, &format!("{store}/changes?page_size=1"), Value::Null)["continuation_token"].clone();
-    let (mut refused, mut written) = (0, 0);
+    let mut refused = 0;
+    let mut written = 0;
     while refused < 3 {
         written += 1;
         assert!(written < 2_000, "history is never given up");

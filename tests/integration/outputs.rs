@@ -44,7 +44,8 @@ definition document {
 fn updates(random: &mut StdRng) -> Vec<RelationshipUpdate> {
     let mut changes = BTreeMap::new();
     for _ in 0..random.random_range(1..6) {
-        let (a, b) = (random.random_range(0..8), random.random_range(0..5));
+        let a = random.random_range(0..8);
+        let b = random.random_range(0..5);
         let text = match random.random_range(0..10) {
             0 => format!("group:g{a}#member@group:g{b}#member"),
             1..3 => format!("group:g{a}#member@user:u{b}"),
@@ -196,7 +197,8 @@ async fn serve(listener: TcpListener, hook: Arc<Mutex<Hook>>, seed: u64) {
 
 /// Answers one request. Returns false if the connection has ended.
 async fn answer(stream: &mut BufReader<TcpStream>, hook: &Mutex<Hook>, mood: &Mood) -> bool {
-    let (mut head, mut line) = (BTreeMap::new(), String::new());
+    let mut head = BTreeMap::new();
+    let mut line = String::new();
     while stream.read_line(&mut line).await.is_ok_and(|bytes| bytes > 2) {
         if let Some((name, value)) = line.split_once(':') {
             head.insert(name.to_ascii_lowercase(), value.trim().to_owned());
@@ -424,7 +426,8 @@ async fn tables_say_who_may_do_what_through_crashes() {
             tables.bench.cluster.client(0).write(updates(&mut random)).await.expect("valid");
         }
         // Somebody is suspended in every round, and so no longer one of `user:*`.
-        let (now, before) = (format!("user:u{}", round % 5), format!("user:u{}", (round + 4) % 5));
+        let now = format!("user:u{}", round % 5);
+        let before = format!("user:u{}", (round + 4) % 5);
         for words in [&["subject", "suspend", &now, "--reason", "a test"][..], &["subject", "resume", &before]] {
             let ran = run_at(&tables.bench.cluster, 0, words).await;
             assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -482,7 +485,8 @@ async fn rows_follow_by_statements_and_not_what_a_source_wrote() {
     tables
         .bench
         .write("hr.jsonl", "{\"key\":\"1\",\"version\":1,\"relationships\":[\"document:a#banned@user:bob\"]}\n");
-    let (mapping, source) = (tables.bench.path("hr.toml"), tables.bench.path("hr.jsonl"));
+    let mapping = tables.bench.path("hr.toml");
+    let source = tables.bench.path("hr.jsonl");
     let texts = [&mapping, &source].map(|path| path.to_str().expect("plain"));
     let ran = run_at(cluster, 0, &["connect", "run", texts[0], "--source", texts[1], "--once"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");

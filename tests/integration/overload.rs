@@ -95,12 +95,16 @@ async fn expensive_questions_of_many_cost_neither_the_leader_nor_the_memory() {
     let tuples = (0..500).map(|n| touch(&format!("document:d{n}#viewer@user:tom")));
     cluster.client(leader).write(tuples.chain([touch("document:plan#viewer@user:tom")])).await.unwrap();
     let before = cluster.status(leader).await;
-    let (memory, stop) = (node.resident_bytes(), Arc::new(AtomicBool::new(false)));
-    let (greedy, modest, writes) = (Arc::<Outcomes>::default(), Arc::<Outcomes>::default(), Arc::<Outcomes>::default());
+    let memory = node.resident_bytes();
+    let stop = Arc::new(AtomicBool::new(false));
+    let greedy = Arc::<Outcomes>::default();
+    let modest = Arc::<Outcomes>::default();
+    let writes = Arc::<Outcomes>::default();
 
     let mut tasks = tokio::task::JoinSet::new();
     for client in (0..GREEDY).map(|_| cluster.client(leader)) {
-        let (stop, outcomes) = (Arc::clone(&stop), Arc::clone(&greedy));
+        let stop = Arc::clone(&stop);
+        let outcomes = Arc::clone(&greedy);
         tasks.spawn(async move {
             while !stop.load(Ordering::Relaxed) {
                 let began = Instant::now();
@@ -112,8 +116,10 @@ async fn expensive_questions_of_many_cost_neither_the_leader_nor_the_memory() {
         });
     }
     for at in [leader, cluster.others(&[leader])[0]] {
-        let (client, stop, outcomes, writes) =
-            (cluster.client(at), Arc::clone(&stop), Arc::clone(&modest), Arc::clone(&writes));
+        let client = cluster.client(at);
+        let stop = Arc::clone(&stop);
+        let outcomes = Arc::clone(&modest);
+        let writes = Arc::clone(&writes);
         tasks.spawn(async move {
             for number in 0.. {
                 if stop.load(Ordering::Relaxed) {
@@ -127,7 +133,8 @@ async fn expensive_questions_of_many_cost_neither_the_leader_nor_the_memory() {
             }
         });
     }
-    let (began, mut most) = (Instant::now(), memory);
+    let began = Instant::now();
+    let mut most = memory;
     while began.elapsed() < WHILE {
         tokio::time::sleep(Duration::from_millis(100)).await;
         most = most.max(node.resident_bytes());
@@ -159,7 +166,8 @@ async fn expensive_questions_of_many_cost_neither_the_leader_nor_the_memory() {
 async fn streams_that_nobody_reads_hold_next_to_nothing() {
     const STREAMS: usize = 400;
     let cluster = Cluster::form_with(1, settings(&[])).await;
-    let (node, client) = (&cluster.nodes[0], cluster.client(0));
+    let node = &cluster.nodes[0];
+    let client = cluster.client(0);
     for part in 0..20 {
         let tuples = (0..1_000).map(|n| touch(&format!("document:d{part}-{n}#viewer@user:tom")));
         client.write(tuples).await.unwrap();
@@ -182,7 +190,8 @@ async fn streams_that_nobody_reads_hold_next_to_nothing() {
         let answer = async || client.check("document:d0-0#view@user:tom", fully()).await;
         eventually("others are served", LIMIT, answer).await
     };
-    let (began, mut most) = (Instant::now(), memory);
+    let began = Instant::now();
+    let mut most = memory;
     while began.elapsed() < Duration::from_secs(2) {
         most = most.max(node.resident_bytes());
         assert!(others().await.allowed);

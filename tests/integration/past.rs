@@ -62,7 +62,8 @@ async fn write_schema(cluster: &Cluster, folder: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_auditor_learns_who_could_approve_and_who_let_them() {
     let folder = tempfile::tempdir().unwrap();
-    let (keys, backups) = (folder.path().join("keys.toml"), folder.path().join("backups").display().to_string());
+    let keys = folder.path().join("keys.toml");
+    let backups = folder.path().join("backups").display().to_string();
     let hr = &create_key(&keys, "hr", "write").await;
     let reader = &create_key(&keys, "reader", "read").await;
     let auditor = &create_key(&keys, "auditor", "audit").await;
@@ -185,7 +186,8 @@ async fn records_outlive_history_and_older_writes_have_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print() {
-    let (folder, cluster) = (tempfile::tempdir().unwrap(), &Cluster::form(1).await);
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = &Cluster::form(1).await;
     write_schema(cluster, folder.path()).await;
     let all = async || done(cluster, KEY, "relationship read --all --consistency full").await.out;
     let undo_of = |ran: &Ran| {

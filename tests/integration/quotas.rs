@@ -48,7 +48,8 @@ async fn a_key_with_a_rate_is_told_when_to_come_again() {
     let node = &cluster.nodes[0];
     cluster.client(0).write([touch(TUPLE)]).await.unwrap();
     let with = |key: &str| Client::with_key(&node.client_address, Some(key));
-    let (slow, fast) = (with(&bounded), with(&free));
+    let slow = with(&bounded);
+    let fast = with(&free);
 
     // All at once: on a slow machine, one request after the other would stay within the limit.
     let ask = async |client: &Client| join_all((0..20).map(|_| client.check(CHECK, fully()))).await;
@@ -109,7 +110,8 @@ async fn requests_and_watches_at_the_same_time_are_bounded() {
     let flags = ["--key-file", &file.display().to_string(), "--watches", "3", "--concurrent-requests", "2"];
     let cluster = Cluster::form_with(1, settings(&flags)).await;
     let node = &cluster.nodes[0];
-    let (one, others) = (Client::with_key(&node.client_address, Some(&bounded)), cluster.client(0));
+    let one = Client::with_key(&node.client_address, Some(&bounded));
+    let others = cluster.client(0);
 
     // An import that is open takes the only place of its key.
     let import = async |client: &Client| {

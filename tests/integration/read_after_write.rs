@@ -93,7 +93,8 @@ async fn followers_never_lag_behind_what_is_demanded(demand: impl Fn(&ZedToken) 
     let leader = cluster.leader().await;
     let writer = cluster.client(leader);
     let followers: Vec<_> = cluster.others(&[leader]).into_iter().map(|index| cluster.client(index)).collect();
-    let (tuple, check) = ("document:news#viewer@user:kim", "document:news#view@user:kim");
+    let tuple = "document:news#viewer@user:kim";
+    let check = "document:news#view@user:kim";
     for round in 0..ROUNDS {
         // Both directions: a stale answer would be a wrong allow as often as a wrong deny.
         let granted = round % 2 == 0;

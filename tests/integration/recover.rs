@@ -36,7 +36,8 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
     let before = cluster.status(0).await;
 
     let survivor = cluster.leader().await;
-    let (returning, gone) = (cluster.others(&[survivor])[0], cluster.others(&[survivor])[1]);
+    let returning = cluster.others(&[survivor])[0];
+    let gone = cluster.others(&[survivor])[1];
     for index in [0, 1, 2] {
         cluster.nodes[index].kill();
     }

@@ -43,7 +43,9 @@ async fn led_by(cluster: &Cluster, home: &[usize]) -> usize {
 /// The check, answered by the node itself or not at all, from a state no older than five seconds.
 async fn check_nearby(client: &Client) -> bool {
     let item = check_item(CHECK);
-    let (resource, permission, subject) = (item.resource, item.permission, item.subject);
+    let resource = item.resource;
+    let permission = item.permission;
+    let subject = item.subject;
     let mut request = Request::new(CheckPermissionRequest { resource, permission, subject, ..Default::default() });
     for (name, value) in [("quorate-max-staleness", "5s"), ("quorate-local-only", "true")] {
         request.metadata_mut().insert(name, value.parse().expect("plain text"));
@@ -67,7 +69,8 @@ async fn leadership_is_at_home_and_a_region_that_is_lost_costs_capacity_only() {
         let ran = run_at(&cluster, 0, &["cluster", "home-region", nowhere]).await;
         assert!(ran.code == Some(1) && ran.err.contains("no voter is in region"), "{ran:?}");
     }
-    let (north, south) = ([0, 1, 2], [3, 4]);
+    let north = [0, 1, 2];
+    let south = [3, 4];
     make_home(&cluster, "south").await;
     led_by(&cluster, &south).await;
     let status = run_at(&cluster, far, &["cluster", "status"]).await;

@@ -59,7 +59,8 @@ impl Drop for Server {
 #[tokio::test]
 async fn each_key_has_a_store_of_its_own_that_is_empty_at_first() {
     let server = Server::start(&[]);
-    let (ann, ben) = (server.client("ann's"), server.client("ben's"));
+    let ann = server.client("ann's");
+    let ben = server.client("ben's");
     let empty = ben.schemas.clone().read_schema(ReadSchemaRequest {}).await.expect_err("nobody wrote one");
     assert_eq!(empty.code(), Code::NotFound);
     ann.write_schema(SCHEMA).await.unwrap();
@@ -82,7 +83,8 @@ async fn each_key_has_a_store_of_its_own_that_is_empty_at_first() {
 #[tokio::test]
 async fn a_watch_tells_of_its_own_store_only() {
     let server = Server::start(&[]);
-    let (ann, ben) = (server.client("a"), server.client("b"));
+    let ann = server.client("a");
+    let ben = server.client("b");
     ben.write_schema(SCHEMA).await.unwrap();
     let start = ann.write_schema(SCHEMA).await.unwrap();
     let request = WatchRequest { optional_start_cursor: Some(start), ..Default::default() };

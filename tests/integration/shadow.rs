@@ -28,7 +28,8 @@ async fn a_mistake_is_found_before_it_is_made() {
     };
     // Somebody tidies up, and forgets the viewers.
     let mistaken = SCHEMA.replace("view = viewer + owner", "view = owner");
-    let (schema, next) = (file("schema.zed", SCHEMA), file("next.zed", &mistaken));
+    let schema = file("schema.zed", SCHEMA);
+    let next = file("next.zed", &mistaken);
     let flags = ["--metrics-listen", "127.0.0.1:0"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form_with(3, Settings { flags, ..Settings::default() }).await;
     let at = async |cluster: &Cluster, node, args: &[&str]| run_at(cluster, node, args).await;

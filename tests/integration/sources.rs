@@ -34,9 +34,10 @@ fn row(key: u64, version: u64, gives: Option<&[&str]>) -> RowChange {
     RowChange { table: "shares".into(), key: key.to_string(), version, change: Some(change), ..Default::default() }
 }
 
-fn rows(epoch: u64, (from, to): (u64, u64), changes: Vec<RowChange>) -> IngestRequest {
+fn rows(epoch: u64, from: u64, to: u64, changes: Vec<RowChange>) -> IngestRequest {
     let position = |at: u64| at.to_be_bytes().to_vec();
-    let (source, holder) = ("crm".to_owned(), "one".to_owned());
+    let source = "crm".to_owned();
+    let holder = "one".to_owned();
     let (from, to, complete_to) = (position(from), position(to), to);
     IngestRequest { source, epoch, holder, from, to, changes, complete_to, ..Default::default() }
 }
@@ -72,7 +73,7 @@ async fn rows_take_effect_once_whoever_leads_and_a_connectors_key_does_nothing_e
         connectors[0]
             .connectors
             .clone()
-            .ingest(IngestRequest { source: "hr".into(), ..rows(1, (0, 1), vec![]) })
+            .ingest(IngestRequest { source: "hr".into(), ..rows(1, 0, 1, vec![]) })
             .await
             .map(drop),
     ] {
@@ -84,7 +85,8 @@ async fn rows_take_effect_once_whoever_leads_and_a_connectors_key_does_nothing_e
         "{by_hand:?}"
     );
 
-    let (source, holder) = ("crm".to_owned(), "one".to_owned());
+    let source = "crm".to_owned();
+    let holder = "one".to_owned();
     let open =
         OpenSourceRequest { source: source.clone(), holder: holder.clone(), relations: viewer(), ..Default::default() };
     let opened = connectors[2].connectors.clone().open_source(open).await.unwrap().into_inner().result;
@@ -95,11 +97,12 @@ async fn rows_take_effect_once_whoever_leads_and_a_connectors_key_does_nothing_e
     connectors[1].connectors.clone().begin_reconcile(begin).await.unwrap();
 
     // The leader is killed while rows come. What was answered or not is sent again, elsewhere.
-    let (leader, mut repeated) = (cluster.leader().await, 0);
+    let leader = cluster.leader().await;
+    let mut repeated = 0;
     for at in 0..40 {
         let what = ["document:plan#viewer@user:tom", &format!("document:d{at}#viewer@user:tom")].map(ToOwned::to_owned);
         let gives: Vec<&str> = what.iter().map(String::as_str).collect();
-        let request = rows(epoch, (at, at + 1), vec![row(at, at + 1, Some(&gives))]);
+        let request = rows(epoch, at, at + 1, vec![row(at, at + 1, Some(&gives))]);
         if at == 20 {
             cluster.nodes[leader].kill();
         }
@@ -116,7 +119,7 @@ async fn rows_take_effect_once_whoever_leads_and_a_connectors_key_does_nothing_e
     // All but the last row go.
     let mut cursor = Vec::new();
     let gone = (0..39).map(|at| row(at, 100, None)).collect();
-    ingest(&connectors[leader], rows(epoch, (40, 41), gone)).await.unwrap();
+    ingest(&connectors[leader], rows(epoch, 40, 41, gone)).await.unwrap();
     loop {
         let sweep = SweepRequest { source: "crm".into(), epoch, holder: "one".into(), cursor, ..Default::default() };
         let answer = connectors[leader].connectors.clone().sweep(sweep).await.unwrap().into_inner().result;

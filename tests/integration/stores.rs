@@ -18,8 +18,10 @@ const DENIED: Option<i32> = Some(3);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_is_a_tenants_own_until_it_is_deleted() {
     let home = TempDir::new().unwrap();
-    let (keys, schema) = (home.path().join("keys.toml"), home.path().join("schema.zed"));
-    let (keys, schema) = (keys.display().to_string(), schema.display().to_string());
+    let keys = home.path().join("keys.toml");
+    let schema = home.path().join("schema.zed");
+    let keys = keys.display().to_string();
+    let schema = schema.display().to_string();
     fs::write(&schema, SCHEMA).unwrap();
     let scopes = "read,write,schema,admin";
     let made = run(&["key", "create", "app", "--scope", scopes, "--store", "acme", "--append-to", &keys], LIMIT).await;

@@ -120,7 +120,8 @@ async fn a_suspension_in_all_stores_holds_in_later_ones_and_in_every_protocol() 
     let tuple = |id: &str| json!({ "user": "user:tom", "relation": "viewer", "object": format!("document:{id}") });
     post(&format!("{store}/write"), json!({ "writes": { "tuple_keys": [tuple("plan")] } }));
 
-    let (tom, plan) = (json!({ "type": "user", "id": "tom" }), json!({ "type": "document", "id": "plan" }));
+    let tom = json!({ "type": "user", "id": "tom" });
+    let plan = json!({ "type": "document", "id": "plan" });
     let view = json!({ "name": "view" });
     let lets_in = || {
         let fga = |call: &str, body: Value| post(&format!("{store}/{call}"), body);

@@ -52,7 +52,8 @@ impl Secured {
     async fn start(&mut self, flags: Vec<String>) {
         let at = self.nodes.len();
         let settings = Settings { gateway: true, flags, ..Settings::default() };
-        let (client, peer) = (self.ports.client(at), self.ports.peer(at));
+        let client = self.ports.client(at);
+        let peer = self.ports.peer(at);
         let mut node = Node::prepare(self.home.path(), &format!("node-{}", at + 1), client, peer, &settings);
         assert_eq!(node.start().await, "waiting");
         self.nodes.push(node);
@@ -104,7 +105,8 @@ impl Secured {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_who_can_prove_it_is_let_in_and_certificates_can_be_replaced() {
     let _turn = turn().await;
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let mut cluster = Secured::new();
     cluster.write("old.pem", &old.pem());
     cluster.write("new.pem", &new.pem());
@@ -128,8 +130,8 @@ async fn only_who_can_prove_it_is_let_in_and_certificates_can_be_replaced() {
     assert!(status.code == Some(0) && !status.out.contains("unreachable"), "{status:?}");
 
     // A command that reads from one side and writes to another trusts for each whom it is told to.
-    let (from, ca) =
-        (format!("https://{}", cluster.nodes[1].client_address), cluster.path("old.pem").display().to_string());
+    let from = format!("https://{}", cluster.nodes[1].client_address);
+    let ca = cluster.path("old.pem").display().to_string();
     let verify = ["migrate", "verify", "--from", &from, "--from-key", KEY, "--from-ca"];
     cluster.assert_done(0, "old.pem", &[&verify[..], &[&ca]].concat()).await;
     let ran =
@@ -239,19 +241,24 @@ async fn a_certificate_that_has_expired_is_refused_and_told() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_without_the_certificate_that_is_asked_for_hears_so() {
     let _turn = turn().await;
-    let (ours, theirs) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let theirs = Authority::new();
     let mut cluster = Secured::new();
     cluster.write("ours.pem", &ours.pem());
     ours.issue(cluster.home.path(), "node");
     ours.issue(cluster.home.path(), "client");
     theirs.issue(cluster.home.path(), "stranger");
     let path = |name: &str| cluster.path(name).display().to_string();
-    let (certificate, key, ca) = (path("node.pem"), path("node.key"), path("ours.pem"));
+    let certificate = path("node.pem");
+    let key = path("node.key");
+    let ca = path("ours.pem");
     let shown = |name: &str| {
-        let (certificate, key) = (path(&format!("{name}.pem")), path(&format!("{name}.key")));
+        let certificate = path(&format!("{name}.pem"));
+        let key = path(&format!("{name}.key"));
         ["--certificate".to_owned(), certificate, "--certificate-key".to_owned(), key]
     };
-    let (client, stranger) = (shown("client"), shown("stranger"));
+    let client = shown("client");
+    let stranger = shown("stranger");
     let flags = ["--client-tls-certificate", &certificate, "--client-tls-key", &key, "--client-tls-ca", &ca];
     cluster.start(flags.map(str::to_owned).to_vec()).await;
 

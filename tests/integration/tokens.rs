@@ -32,13 +32,15 @@ pub(crate) fn write_key_file(file: &Path, provider: &Provider, more: &str) {
 async fn a_token_does_what_its_claims_allow_while_keys_change_and_the_provider_is_away() {
     let home = tempfile::tempdir().unwrap();
     let provider = Provider::start(Some(home.path())).await;
-    let (file, log) = (home.path().join("keys.toml"), home.path().join("audit.log"));
+    let file = home.path().join("keys.toml");
+    let log = home.path().join("audit.log");
     write_key_file(&file, &provider, "ca = \"idp-ca.pem\"");
     let flags =
         ["--key-file", file.to_str().unwrap(), "--audit-file", log.to_str().unwrap()].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
     cluster.client(0).write_schema(crate::harness::SCHEMA).await.expect("valid");
-    let (address, gateway) = (cluster.nodes[0].client_address.clone(), cluster.nodes[0].gateway_address());
+    let address = cluster.nodes[0].client_address.clone();
+    let gateway = cluster.nodes[0].gateway_address();
     let with = |token: &str| Client::with_key(&address, Some(token));
     let docs = || provider.token("shop", HOUR, json!({ "scope": "openid docs" }));
 
@@ -64,7 +66,8 @@ async fn a_token_does_what_its_claims_allow_while_keys_change_and_the_provider_i
     // The provider signs with a new key at once. All calls wait for one fetch.
     let before = provider.fetches();
     provider.rotate();
-    let (second, client) = (docs(), with(&docs()));
+    let second = docs();
+    let client = with(&docs());
     let answers = join_all((0..20).map(|_| client.check(CHECK, fully()))).await;
     assert!(answers.iter().all(|answer| answer.as_ref().is_ok_and(|answer| answer.allowed)), "{answers:?}");
     let withdrawn = with(&first).check(CHECK, fully()).await.expect_err("its key is gone");
@@ -83,7 +86,8 @@ async fn a_token_does_what_its_claims_allow_while_keys_change_and_the_provider_i
     let endless = permissions.import_bulk_relationships(futures::stream::pending::<ImportBulkRelationshipsRequest>());
     let (watched, imported) =
         within("the streams end", SETTLE_LIMIT, futures::future::join(changes.message(), endless)).await;
-    let (watched, imported) = (watched.expect_err("it ends"), imported.expect_err("it ends"));
+    let watched = watched.expect_err("it ends");
+    let imported = imported.expect_err("it ends");
     assert_eq!(watched.code(), Code::Unauthenticated, "{watched:?}");
     assert!([watched, imported].iter().all(|ended| ended.message().contains("the token has expired")));
 

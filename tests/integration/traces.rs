@@ -137,7 +137,8 @@ async fn a_request_is_one_trace_over_the_nodes_that_it_goes_through() {
     let cluster = Cluster::form_with(3, settings(&endpoint, "0")).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let (here, there) = (&cluster.nodes[follower].client_address, &cluster.nodes[leader].client_address);
+    let here = &cluster.nodes[follower].client_address;
+    let there = &cluster.nodes[leader].client_address;
     let client = cluster.client(follower);
 
     let write =

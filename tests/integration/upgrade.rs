@@ -42,8 +42,9 @@ struct Traffic {
 
 impl Traffic {
     fn start(clients: &[Client]) -> Self {
-        let (tally, stop, mut tasks) =
-            (Arc::new(Mutex::new(Tally::default())), CancellationToken::new(), JoinSet::new());
+        let tally = Arc::new(Mutex::new(Tally::default()));
+        let stop = CancellationToken::new();
+        let mut tasks = JoinSet::new();
         for first in 0..clients.len() {
             let mut clients = clients.to_vec();
             clients.rotate_left(first);
@@ -326,7 +327,8 @@ async fn a_version_of_before_that_slept_through_the_upgrade_applies_nothing_of_i
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     // The disk of the third node as it was before the upgrade: what a machine has that was restored from an image.
     assert!(cluster.nodes[2].stop().await.success());
-    let (data, image) = (cluster.nodes[2].data.clone(), cluster.nodes[2].data.with_extension("image"));
+    let data = cluster.nodes[2].data.clone();
+    let image = cluster.nodes[2].data.with_extension("image");
     copy_folder(&data, &image);
     for index in [2, 0, 1] {
         cluster.nodes[index].max_level = None;

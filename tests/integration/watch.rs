@@ -57,7 +57,8 @@ async fn a_watch_goes_on_at_another_node_without_a_gap() {
     let watched = cluster.others(&[leader, learner])[0];
     let mut stream = watch(&cluster, watched, after(&start)).await.unwrap();
 
-    let (mut seen, mut token) = (Vec::new(), start.clone());
+    let mut seen = Vec::new();
+    let mut token = start.clone();
     let pair =
         |n: usize| [touch(&format!("document:d{n}#viewer@user:tom")), touch(&format!("document:d{n}#owner@user:amy"))];
     let mut written = 0;

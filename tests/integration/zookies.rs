@@ -30,7 +30,9 @@ async fn first<T>(mut stream: Streaming<T>) -> Result<T, Status> {
 async fn all_zookies(client: &Client) -> Result<Vec<(&'static str, Option<ZedToken>)>, Status> {
     let tuple = "document:plan#viewer@user:tom";
     let item = check_item("document:plan#view@user:tom");
-    let (resource, permission, subject) = (item.resource.clone(), item.permission.clone(), item.subject.clone());
+    let resource = item.resource.clone();
+    let permission = item.permission.clone();
+    let subject = item.subject.clone();
     let Client { mut permissions, mut schemas, mut watches, mut consistency, .. } = client.clone();
     let mut found = Vec::new();
     found.push(("WriteSchema", Some(client.write_schema(SCHEMA).await?)));
@@ -260,7 +262,8 @@ async fn a_zookie_from_a_lost_future_is_an_error() {
     let check = "document:plan#view@user:tom";
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     assert!(cluster.nodes[0].stop().await.success());
-    let (data, copy) = (cluster.nodes[0].data.clone(), cluster.nodes[0].data.with_extension("copy"));
+    let data = cluster.nodes[0].data.clone();
+    let copy = cluster.nodes[0].data.with_extension("copy");
     copy_folder(&data, &copy);
     cluster.nodes[0].start().await;
     cluster.leader().await;

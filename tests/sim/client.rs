@@ -71,7 +71,8 @@ pub struct Clients {
 }
 
 pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
-    let (language, deadline) = (Language::Spicedb, monotonic() + DEADLINE);
+    let language = Language::Spicedb;
+    let deadline = monotonic() + DEADLINE;
     Call { store, language, deadline, stream_deadline: None, staleness, version: None, past: Default::default() }
 }
 
@@ -238,7 +239,8 @@ impl Clients {
         {
             self.net.count("checks that wait", 1);
         }
-        let (store, item) = (self.store.id, question.item());
+        let store = self.store.id;
+        let item = question.item();
         let begun = self.net.moment();
         let request: Request = Box::new(move |services| {
             async move {

@@ -124,7 +124,9 @@ impl LogDevice for Disk {
         if std::mem::replace(&mut state.syncing, true) {
             return;
         }
-        let (shared, net, node) = (Arc::clone(&self.state), self.net.clone(), self.node);
+        let shared = Arc::clone(&self.state);
+        let net = self.net.clone();
+        let node = self.node;
         // Ends with the node's runtime, like a process that waits for its disk.
         tokio::spawn(async move {
             loop {

@@ -74,7 +74,8 @@ impl Clients {
         let mut held = None;
         loop {
             let (instance, rate) = self.net.random(|rng| (rng.random(), rng.random_range(0.99..1.01)));
-            let (point, rate) = (Arc::new(EnforcementPoint::new()), rate * fastest as f64 / 1000.0);
+            let point = Arc::new(EnforcementPoint::new());
+            let rate = rate * fastest as f64 / 1000.0;
             let process = Process { clients: self.clone(), enforced: Arc::clone(&enforced), point, instance, rate };
             // A process begins with what the last one left on its disk.
             if let Some(PointPosition { index, .. }) = held {
@@ -144,7 +145,8 @@ impl Process {
         held: Option<PointPosition>,
         heard: mpsc::UnboundedReceiver<PointMessage>,
     ) -> Request {
-        let (net, store) = (self.clients.net.clone(), self.clients.store.id);
+        let net = self.clients.net.clone();
+        let store = self.clients.store.id;
         let questions = vec!["document".parse().expect("valid")];
         let follow =
             Follow { questions, held, bounds: PointLimits::default(), keeps_to_scope: false, knows_suspensions: true };

@@ -118,12 +118,13 @@ impl WallClocks {
     }
 
     /// The earliest and the latest time that a node's clock can have shown in this period.
-    pub fn range(&self, node: usize, (from, to): (u64, u64)) -> (u64, u64) {
+    pub fn range(&self, node: usize, from: u64, to: u64) -> (u64, u64) {
         let moves = self.0.get(&node).map_or(&[][..], Vec::as_slice);
         let before = moves.iter().rev().find(|(at, _)| *at < from).map_or(0, |(_, off)| *off);
         let meanwhile = moves.iter().filter(|(at, _)| (from..=to).contains(at)).map(|(_, off)| *off);
         let offs: Vec<i64> = meanwhile.chain([before]).collect();
-        let (least, most) = (offs.iter().min().copied(), offs.iter().max().copied());
+        let least = offs.iter().min().copied();
+        let most = offs.iter().max().copied();
         let at = |ms: u64, off: Option<i64>| (EPOCH + ms).saturating_add_signed(off.expect("there is one"));
         (at(from, least), at(to, most))
     }

@@ -228,7 +228,7 @@ impl Model {
     /// its own clock, or the log's time if its clock is behind.
     pub fn times(&self, index: u64, seen: &Seen) -> [TimestampMs; 2] {
         let cluster = |index: u64| latest(&self.times, index).copied().unwrap_or(0);
-        let (earliest, last) = self.clocks.range(seen.node, (seen.begun.ms, seen.ended.ms));
+        let (earliest, last) = self.clocks.range(seen.node, seen.begun.ms, seen.ended.ms);
         [TimestampMs(earliest.max(cluster(index))), TimestampMs(last.max(cluster(seen.highest)))]
     }
 
@@ -268,7 +268,8 @@ fn delete_of(key: TupleKey) -> TupleUpdate {
 impl CommandResult {
     /// A deletion by filter that removes these tuples, with the number that counts; refused if `None`.
     fn removal(delete: &DeleteTuples, removed: Option<(Vec<TupleKey>, usize)>) -> Self {
-        let (count, done) = (removed.as_ref().map(|(_, count)| *count as u64), removed.is_some());
+        let count = removed.as_ref().map(|(_, count)| *count as u64);
+        let done = removed.is_some();
         let updates = removed.into_iter().flat_map(|(keys, _)| keys).map(delete_of).collect();
         Self { op: op_of(&delete.metadata_json), done, count, updates }
     }
@@ -278,7 +279,8 @@ impl State {
     fn judge(&mut self, body: &CommandBody) -> Option<CommandResult> {
         match body {
             CommandBody::WriteTuples(write) => {
-                let (op, updates) = (op_of(&write.metadata_json), write.updates.clone());
+                let op = op_of(&write.metadata_json);
+                let updates = write.updates.clone();
                 Some(CommandResult { op, done: self.allows(write), count: None, updates })
             }
             CommandBody::DeleteTuples(delete) => Some(CommandResult::removal(delete, self.removes(delete))),
@@ -291,7 +293,8 @@ impl State {
                 Some(judged)
             }
             CommandBody::WriteSchema(write) => {
-                let (op, done) = (op_of(&write.text), self.allows_schema(write));
+                let op = op_of(&write.text);
+                let done = self.allows_schema(write);
                 Some(CommandResult { op, done, count: None, updates: Vec::new() })
             }
             CommandBody::RemoveExpired(remove) => {
@@ -389,7 +392,8 @@ impl State {
             return Some((keys, count));
         }
         let limit = usize::try_from(delete.limit).expect("small");
-        let (mut keys, mut count) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut count = 0;
         for (key, qualifiers) in self.tuples.iter().filter(|(key, it)| matches(&delete.filter, key, it)) {
             if !is_over(qualifiers, self.time) {
                 if count == limit && !delete.allow_partial {
@@ -414,7 +418,8 @@ impl State {
         if !self.holds(&delete.preconditions) {
             return None;
         }
-        let (mut keys, mut count) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut count = 0;
         let is_behind = |key: &TupleKey| after.as_ref().is_none_or(|after| key > after);
         let is_within = |key: &TupleKey| is_behind(key) && end.is_none_or(|end| key <= end);
         let behind = self.tuples.iter().filter(|(key, _)| is_within(key));

@@ -456,7 +456,8 @@ impl Transport for Wire {
         address: &str,
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let (to, address) = (Self::to(address), address.to_owned());
+        let to = Self::to(address);
+        let address = address.to_owned();
         async move {
             let parts: Vec<SnapshotPart> = parts.collect().await;
             let answered = self.net.call(self.me, to, |call| Packet::Snapshot { call, parts });

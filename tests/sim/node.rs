@@ -172,7 +172,8 @@ impl Node {
         };
         // There is little data, so the limit is low: filters with more rows are evaluated before the proposal.
         let services = Arc::new(Services::new(limits).with_near_rows(2));
-        let (peers, replica) = (PeerServer::default(), Arc::default());
+        let peers = PeerServer::default();
+        let replica = Arc::default();
         let boot = Boot {
             id: self.id,
             net: self.net.clone(),
@@ -234,7 +235,8 @@ impl Node {
     }
 
     fn deliver(&self, running: &Running, packet: Packet) {
-        let (net, me) = (self.net.clone(), self.id);
+        let net = self.net.clone();
+        let me = self.id;
         match packet {
             Packet::Answer { call, answer } => net.answered(call, answer),
             Packet::Event { .. } => {}
@@ -395,7 +397,9 @@ impl Boot {
             services.set_ready(true);
             views.keep_fresh().await;
         });
-        let (net, id, failing) = (self.net.clone(), self.id, Arc::clone(&replica));
+        let net = self.net.clone();
+        let id = self.id;
+        let failing = Arc::clone(&replica);
         tokio::spawn(async move {
             if let Some(reason) = failing.failed().await {
                 net.observe(|observer| observer.violation("no node stops by itself", format!("node {id}: {reason}")));

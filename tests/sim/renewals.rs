@@ -34,7 +34,8 @@ impl Clients {
     async fn renew(self, user: u32) {
         self.common.lock().running += 1;
         while !self.common.lock().stop {
-            let (op, ends) = (self.number(), self.net.now() + LASTS_MS);
+            let op = self.number();
+            let ends = self.net.now() + LASTS_MS;
             let _ = self.send(op, &renewal(op, user, EPOCH + ends)).await;
             let late = self.net.random(|rng| rng.random_range(0..LOOKED_FOR_WITHIN_MS));
             let next = Duration::from_millis(ends + late) + GRACE;

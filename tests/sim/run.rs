@@ -169,8 +169,8 @@ impl World {
         self.clients.spawn(clients.clone().roll_out());
         self.clients.spawn(clients.clone().bring_rows());
         self.clients.spawn(clients.clone().suspend_some());
-        let (enforced, fastest) =
-            (EnforcedIndex::default(), self.nodes.iter().map(|node| node.rate).max().unwrap_or(1000));
+        let enforced = EnforcedIndex::default();
+        let fastest = self.nodes.iter().map(|node| node.rate).max().unwrap_or(1000);
         for _ in 0..2 {
             self.clients.spawn(clients.clone().decide(Arc::clone(&enforced), fastest));
         }

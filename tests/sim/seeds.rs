@@ -178,9 +178,12 @@ pub fn parent() -> ExitCode {
     let first = number("QUORATE_SIM_FIRST").unwrap_or(1);
     let more = number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
     let seeds: VecDeque<u64> = kept().into_iter().chain(first..first + more).collect();
-    let (count, begun) = (seeds.len(), Instant::now());
+    let count = seeds.len();
+    let begun = Instant::now();
     let same = same_twice(&processes, first);
-    let (seeds, failed, totals) = (Mutex::new(seeds), Mutex::new(Vec::new()), Mutex::new(BTreeMap::new()));
+    let seeds = Mutex::new(seeds);
+    let failed = Mutex::new(Vec::new());
+    let totals = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..AT_ONCE {
             scope.spawn(|| {
@@ -228,6 +231,8 @@ fn same_twice(processes: &Processes, seed: u64) -> bool {
         let text = processes.run(seed, turn, Tracing::Hash).text;
         text.split("trace ").nth(1).and_then(|rest| rest.split(';').next().map(str::to_owned))
     };
-    let (one, again, other) = (trace(seed, 1), trace(seed, 2), trace(seed + 1, 1));
+    let one = trace(seed, 1);
+    let again = trace(seed, 2);
+    let other = trace(seed + 1, 1);
     one.is_some() && one == again && one != other
 }

@@ -86,13 +86,15 @@ impl Clients {
                 self.say(&lines);
                 if self.net.random(|rng| rng.random_bool(0.1)) {
                     // The new schema makes the cluster judge the rows again.
-                    let (op, number) = (self.number(), self.net.random(|rng| rng.random_range(0..2)));
+                    let op = self.number();
+                    let number = self.net.random(|rng| rng.random_range(0..2));
                     let _ = self.send(op, &schema(number, op)).await;
                 }
             }
             let said = lines.lock().clone();
             let (take_over, once) = self.net.random(|rng| (rng.random_bool(0.3), rng.random_range(1..=AT_ONCE)));
-            let (store, all) = (self.store.id, said.clone());
+            let store = self.store.id;
+            let all = said.clone();
             let request: Request = Box::new(move |services| {
                 async move {
                     let bring =
@@ -126,9 +128,10 @@ impl Clients {
         let mut lines = lines.lock();
         let count = lines.len();
         for version in count..count + self.net.random(|rng| rng.random_range(0..4)) {
-            let line = self.net.random(|rng| match rng.random_bool(0.3) && version > 0 {
-                true => lines[rng.random_range(0..version)],
-                false => {
+            let line = self.net.random(|rng| {
+                if rng.random_bool(0.3) && version > 0 {
+                    lines[rng.random_range(0..version)]
+                } else {
                     let gives = rng.random_bool(0.7).then(|| (rng.random_range(0..2), rng.random_range(0..3)));
                     Line { row: rng.random_range(0..ROWS), version: version as u64 + 1, gives }
                 }
@@ -159,9 +162,11 @@ impl ConnectorSession {
     /// Sends the next lines; `None` if another connector holds the source.
     async fn rows(self, lines: &[Line]) -> Result<Option<Stored>, Error> {
         let source = SourceName::new("rows").expect("valid");
-        let (object_type, relation) = (TypeName::new("document"), RelationName::new("viewer"));
+        let object_type = TypeName::new("document");
+        let relation = RelationName::new("viewer");
         let viewer = TypeRelation { object_type: object_type.expect("valid"), relation: relation.expect("valid") };
-        let (call, relations) = (self.call, BTreeSet::from([viewer]));
+        let call = self.call;
+        let relations = BTreeSet::from([viewer]);
         self.services.register_source(call, source.clone(), relations.clone()).await?;
         let open = OpenRequest {
             source: source.clone(),
@@ -213,7 +218,8 @@ impl ConnectorSession {
         };
         let consistency = Consistency::AtExactSnapshot(zookie.encode());
         let read = ReadTuples { consistency, filter: filter_of_relation("viewer"), limit: 0, cursor: None };
-        let (mut pages, mut found) = (self.services.read_tuples(call, read).await?.pages, BTreeSet::new());
+        let mut pages = self.services.read_tuples(call, read).await?.pages;
+        let mut found = BTreeSet::new();
         while let Some(page) = pages.recv().await {
             found.extend(page?.into_iter().map(|row| row.tuple.key));
         }
@@ -224,7 +230,8 @@ impl ConnectorSession {
     async fn sweep(&self, source: &SourceName, session: &SourceLeaseToken) -> Result<bool, Error> {
         let mut cursor = Vec::new();
         loop {
-            let (source, session) = (source.clone(), session.clone());
+            let source = source.clone();
+            let session = session.clone();
             let request = SweepRequest { source, session, version: 0, share: 0, confirmed: true, cursor };
             match self.services.sweep(self.call, request).await? {
                 SweepAnswer::Swept(swept) if swept.done => return Ok(true),

@@ -98,21 +98,24 @@ impl Clients {
     }
 
     async fn suspend(&self, subject: ObjectRef, all_stores: bool, terms: SuspensionTerms) {
-        let (store, subjects) = (self.store.id, BTreeSet::from([subject.clone()]));
+        let store = self.store.id;
+        let subjects = BTreeSet::from([subject.clone()]);
         let request: Request = Box::new(move |services| {
             async move {
                 let call = Call { deadline: monotonic() + DEADLINE, ..call(store, StalenessBound::None) };
                 let zookie = services.suspend(call, all_stores, subjects, terms).await?.zookie;
-                Ok(match services.enforced(call, zookie).await?.enforced {
-                    true => Answer::Changed { zookie, replayed: false, count: None, cursor: None },
-                    false => Answer::Enforced(false),
+                Ok(if services.enforced(call, zookie).await?.enforced {
+                    Answer::Changed { zookie, replayed: false, count: None, cursor: None }
+                } else {
+                    Answer::Enforced(false)
                 })
             }
             .boxed()
         });
         let node = self.any_node();
         if let Some(Ok(Answer::Changed { zookie, .. })) = self.ask(node, request).await {
-            let (index, answered) = (zookie.revision.index(), self.net.moment());
+            let index = zookie.revision.index();
+            let answered = self.net.moment();
             let enforced = EnforcedSuspension { subject, index, answered, node };
             self.net.tell(|| format!("{enforced:?}"));
             self.board.lock().suspensions.push(enforced);

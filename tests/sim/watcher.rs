@@ -55,7 +55,8 @@ impl Clients {
         let kinds = WatchKinds { schema: true, checkpoints: true };
         let filters = only.map(filter_of_relation).into_iter().collect();
         let watch = Watch { start, object_types: Vec::new(), filters, kinds };
-        let (net, store) = (self.net.clone(), self.store.id);
+        let net = self.net.clone();
+        let store = self.store.id;
         Box::new(move |services| {
             async move {
                 let mut told = services.watch(call(store, StalenessBound::None), watch).await?;

@@ -152,7 +152,8 @@ fn any_write(rng: &mut StdRng, op: u64, time: u64) -> WriteTuples {
         [UpdateKind::Create, UpdateKind::Touch, UpdateKind::Touch, UpdateKind::Delete, UpdateKind::Delete];
     let mut updates: Vec<TupleUpdate> = Vec::new();
     for _ in 0..rng.random_range(1..=3) {
-        let (key, kind) = (any_key(rng), KINDS[rng.random_range(0..KINDS.len())]);
+        let key = any_key(rng);
+        let kind = KINDS[rng.random_range(0..KINDS.len())];
         let qualified = kind != UpdateKind::Delete && key.relation.as_str() == "viewer";
         let qualifiers = if qualified { any_qualifiers(rng, time) } else { Qualifiers::default() };
         if updates.iter().all(|update| update.tuple.key != key) {
@@ -177,7 +178,8 @@ fn any_delete(rng: &mut StdRng, op: u64) -> DeleteTuples {
     if (limit == 0 || filter.subject.is_none()) && rng.random_bool(0.2) {
         filter.resource_id = None;
     }
-    let (preconditions, allow_partial) = (any_preconditions(rng), rng.random_bool(0.5));
+    let preconditions = any_preconditions(rng);
+    let allow_partial = rng.random_bool(0.5);
     DeleteTuples { filter, preconditions, limit, allow_partial, cursor: None, metadata_json: mark(op), key: None }
 }
 
@@ -191,7 +193,8 @@ pub fn renewal(op: u64, user: u32, ends: u64) -> Ask {
 
 /// The next step of a deletion that stopped at its limit, numbered `op`.
 pub fn next_step(rng: &mut StdRng, op: u64, (delete, cursor): (DeleteTuples, String)) -> Ask {
-    let (cursor, metadata_json) = (Some(cursor), mark(op));
+    let cursor = Some(cursor);
+    let metadata_json = mark(op);
     Ask::Delete(Box::new(DeleteTuples { cursor, metadata_json, ..delete })).with_key(any_name(rng, op))
 }
 

@@ -64,7 +64,8 @@ fn next_token(rest: &str, first: char) -> (Option<Token<'_>>, usize) {
 /// Block comments nest.
 fn block_comment(rest: &str) -> usize {
     let bytes = rest.as_bytes();
-    let (mut depth, mut at) = (0, 0);
+    let mut depth = 0;
+    let mut at = 0;
     while at < bytes.len() {
         match &bytes[at..] {
             [b'/', b'*', ..] => (depth, at) = (depth + 1, at + 2),

@@ -24,10 +24,14 @@ fn is_path(span: &str) -> bool {
 fn is_source(path: &str, sources: &[String]) -> bool {
     let is_complete = path.split('/').next().is_some_and(|first| FOLDERS.contains(&first)) && path.contains('/');
     let folder = format!("{}/", path.trim_end_matches('/'));
-    let (end, within) = (format!("/{path}"), format!("/{folder}"));
-    sources.iter().any(|source| match is_complete {
-        true => source == path || source.starts_with(&folder),
-        false => source.ends_with(&end) || source.contains(&within),
+    let end = format!("/{path}");
+    let within = format!("/{folder}");
+    sources.iter().any(|source| {
+        if is_complete {
+            source == path || source.starts_with(&folder)
+        } else {
+            source.ends_with(&end) || source.contains(&within)
+        }
     })
 }
 

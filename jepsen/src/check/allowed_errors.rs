@@ -21,7 +21,8 @@ pub(super) fn unexpected(verdict: &mut Verdict, record: &Record, operations: &[O
         if let Outcome::Fail(failure) | Outcome::Info(failure) = &operation.outcome
             && !is_expected(failure, operation, &floors)
         {
-            let (asked, node) = (operation.request.name(), operation.node);
+            let asked = operation.request.name();
+            let node = operation.node;
             let what = format!("node {node} answered a {asked} with {}: {}", failure.reason, failure.message);
             verdict.violation(&[operation.index], what);
         }
@@ -135,9 +136,14 @@ mod tests {
         for (request, reason, message, expected) in cases {
             let failure = Failure { reason: reason.to_owned(), message: message.to_owned() };
             let what = format!("{request:?}: {failure:?}");
-            let (workload, outcome) = (Workload::Exact, Outcome::Fail(failure));
+            let workload = Workload::Exact;
+            let outcome = Outcome::Fail(failure);
             let store = Store::Default;
-            let (index, process, node, start, end) = (9, 1, 1, 1, 2);
+            let index = 9;
+            let process = 1;
+            let node = 1;
+            let start = 1;
+            let end = 2;
             let operation = Operation { index, process, workload, node, store, start, end, request, outcome };
             let record = Record { operations: vec![operation], ..synthetic_record::clean(1, 1) };
             let mut verdict = Verdict::new(Property::Answers);

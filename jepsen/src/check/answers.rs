@@ -78,11 +78,11 @@ impl Truth<'_> {
                 Request::Check { questions, .. } | Request::Pinned { questions, .. },
                 Answer::Decided { index, allowed, beside },
             ) => {
-                self.decisions(verdicts, operation, *index, (questions, allowed, &beside.conditional));
+                self.decisions(verdicts, operation, *index, questions, allowed, &beside.conditional);
             }
             (Request::ContentCheck { question }, Answer::Decided { index, allowed, beside }) => {
                 let questions = std::slice::from_ref(question);
-                self.decisions(verdicts, operation, *index, (questions, allowed, &beside.conditional));
+                self.decisions(verdicts, operation, *index, questions, allowed, &beside.conditional);
             }
             (Request::List { kind, id, .. }, Answer::Listed { index: Some(index), relationships, .. }) => {
                 let right = self.state.list(kind, id.as_deref());
@@ -90,16 +90,16 @@ impl Truth<'_> {
             }
             (Request::Resources { kind, permission, user, .. }, Answer::Found { index: Some(index), ids, .. }) => {
                 let found = |state: &State, rules: &Rules| resources(state, rules, (kind, permission), user);
-                self.list(verdicts, operation, *index, ids, (("user", user), found));
+                self.list(verdicts, operation, *index, ids, ("user", user), found);
             }
             (Request::Subjects { kind, id, permission, .. }, Answer::Found { index: Some(index), ids, .. }) => {
-                let found = |state: &State, rules: &Rules| users(state, rules, (kind, id), permission);
-                self.list(verdicts, operation, *index, ids, ((kind, id), found));
+                let found = |state: &State, rules: &Rules| users(state, rules, kind, id, permission);
+                self.list(verdicts, operation, *index, ids, (kind, id), found);
             }
             (Request::Expand { kind, id, permission, .. }, Answer::Expanded { index, tree, .. }) => {
                 let said: Vec<String> = members(tree).into_iter().collect();
-                let found = |state: &State, rules: &Rules| users(state, rules, (kind, id), permission);
-                self.list(verdicts, operation, *index, &said, ((kind, id), found));
+                let found = |state: &State, rules: &Rules| users(state, rules, kind, id, permission);
+                self.list(verdicts, operation, *index, &said, (kind, id), found);
                 let wrong = wrong_leaves(self.state, tree);
                 verdicts.answers.expect(wrong.is_empty(), &[operation.index], || {
                     format!("at {index}, node {} expanded {wrong:?}", operation.node)
@@ -141,7 +141,7 @@ impl Truth<'_> {
             }
             Request::Subjects { kind, id, permission, .. } => {
                 let versions = self.of_list((kind, id));
-                self.agreed(&versions, |state, rules| users(state, rules, (kind, id), permission).is_empty())
+                self.agreed(&versions, |state, rules| users(state, rules, kind, id, permission).is_empty())
             }
             Request::Write(_)
             | Request::Schema { .. }
@@ -160,7 +160,9 @@ impl Truth<'_> {
         verdicts: &mut Verdicts,
         operation: &Operation,
         index: u64,
-        (questions, allowed, conditional): (&[Relationship], &[bool], &[usize]),
+        questions: &[Relationship],
+        allowed: &[bool],
+        conditional: &[usize],
     ) {
         if questions.len() != allowed.len() {
             let what = format!("{} questions and {} answers", questions.len(), allowed.len());
@@ -203,7 +205,8 @@ impl Truth<'_> {
         operation: &Operation,
         index: u64,
         said: &[String],
-        (asked_for, find): ((&str, &str), impl Fn(&State, &Rules) -> BTreeSet<String>),
+        asked_for: (&str, &str),
+        find: impl Fn(&State, &Rules) -> BTreeSet<String>,
     ) {
         let versions = self.of_list(asked_for);
         let Some(right) = self.agreed(&versions, &find) else {
@@ -240,8 +243,10 @@ fn all_of<T: Ord + Clone + std::fmt::Debug>(
     let distinct: BTreeSet<T> = said.iter().cloned().collect();
     let is_right = distinct.len() == said.len() && distinct == *right;
     verdict.expect(is_right, &[operation.index], || {
-        let (missing, extra) = (right.difference(&distinct), distinct.difference(right));
-        let (missing, extra): (Vec<_>, Vec<_>) = (missing.collect(), extra.collect());
+        let missing = right.difference(&distinct);
+        let extra = distinct.difference(right);
+        let missing: Vec<_> = missing.collect();
+        let extra: Vec<_> = extra.collect();
         let twice = said.len() - distinct.len();
         format!(
             "{:?} at {index}, by {}: missing {missing:?}, too many {extra:?}, {twice} twice",

@@ -53,7 +53,8 @@ impl Clocks {
     /// The earliest and the latest time that a node can have used between two moments of the run.
     pub(super) fn between(&self, start: u64, end: u64) -> (u64, u64) {
         let time = |ns: u64| self.begun_ms + ns / NS_PER_MS;
-        let (mut earliest, mut latest) = (time(start).saturating_sub(self.slack_ms), time(end) + self.slack_ms);
+        let mut earliest = time(start).saturating_sub(self.slack_ms);
+        let mut latest = time(end) + self.slack_ms;
         for wrong in self.wrong.iter().filter(|wrong| wrong.from <= end) {
             let is_over = wrong.until < start;
             if wrong.is_behind && !is_over {
@@ -97,7 +98,9 @@ mod tests {
 
     #[test]
     fn what_was_ahead_is_felt_later_and_what_was_behind_is_not() {
-        let (none, one, most): (&[usize], &[usize], &[usize]) = (&[], &[1], &[1, 2]);
+        let none: &[usize] = &[];
+        let one: &[usize] = &[1];
+        let most: &[usize] = &[1, 2];
         for (nodes, off, (start, end), expected) in [
             (one, 3_600, (50, 51), (50, 51)),
             (one, 3_600, (101, 102), (101, 3_702)),

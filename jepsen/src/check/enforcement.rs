@@ -100,7 +100,8 @@ mod tests {
         }
         assert_eq!(found(&record), (0, 0), "a write that did not wait to the end promises nothing");
 
-        let (key, start) = (said(&record.edges[1])[0].0.to_owned(), record.edges[1].start);
+        let key = said(&record.edges[1])[0].0.to_owned();
+        let start = record.edges[1].start;
         record.rows.push(Row { key, version: 2, relationships: Vec::new(), enforced_at: Some(start - 1) });
         assert_eq!(found(&record).0, 1, "the answer to an identity provider does");
     }

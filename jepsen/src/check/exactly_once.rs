@@ -11,7 +11,8 @@ pub(super) fn check(record: &Record) -> Verdict {
     let Some(log) = record.known_log() else { return verdict };
     let changes = changes(record);
     for change in changes.values() {
-        let (op, operations) = (change.op, change.operations());
+        let op = change.op;
+        let operations = change.operations();
         verdict.expect(change.logged.len() <= 1, &operations, || format!("{op} is in the log at {:?}", change.logged));
         verdict.expect(change.acknowledged.len() <= 1, &operations, || {
             format!("{op} was acknowledged at {:?}", change.acknowledged)

@@ -51,7 +51,8 @@ pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Floors);
     let versions = versions(record);
     let Some(lasting) = floors(record).filter(|_| versions.len() > 1) else { return verdict };
-    let (timeline, ceiling_ms) = (Timeline::of(&record.operations), record.settings.ceiling_ms);
+    let timeline = Timeline::of(&record.operations);
+    let ceiling_ms = record.settings.ceiling_ms;
     for operation in record.operations.iter().filter(|operation| operation.workload == Workload::Floor) {
         let Some(mode) = operation.request.mode().filter(|_| above(lasting, operation).is_none()) else { continue };
         // The floors that may have been in force for the answer: from an index on, and sent before the operation ended.
@@ -71,14 +72,15 @@ pub(super) fn check(record: &Record) -> Verdict {
             }
             (Outcome::Ok(answer), _) => {
                 let Some(index) = answer.index() else { continue };
-                let (possible, raised) =
-                    (in_force(index), answer.beside().is_some_and(|beside| beside.raised.is_some()));
+                let possible = in_force(index);
+                let raised = answer.beside().is_some_and(|beside| beside.raised.is_some());
                 let is_met = |floor: &Option<Floor>| {
                     let least = floor.map_or(0, |floor| least_by(&timeline, floor, operation.start).0);
                     index >= least && raised == floor.is_some_and(|floor| is_raised(floor, mode, ceiling_ms))
                 };
                 verdict.expect(possible.iter().any(is_met), here, || {
-                    let (mode, raised) = (mode.name(), if raised { "raised" } else { "not raised" });
+                    let mode = mode.name();
+let raised = if raised { "raised" } else { "not raised" };
                     format!("a {mode} read was answered at {index}, {raised}, which none of these floors allows: {possible:?}")
                 });
             }

@@ -11,7 +11,8 @@ pub(super) fn check(record: &Record) -> Verdict {
         let (hash, node) = *known.entry(sample.applied).or_insert((&sample.hash, sample.node));
         if node != sample.node || hash != sample.hash {
             verdict.expect(hash == sample.hash, &[], || {
-                let (index, other) = (sample.applied, sample.node);
+                let index = sample.applied;
+                let other = sample.node;
                 format!("at {index}, node {node} has {hash} and node {other} has {}", sample.hash)
             });
         }

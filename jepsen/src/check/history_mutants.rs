@@ -157,7 +157,7 @@ pub fn mutants_of(record: &Record) -> Vec<HistoryMutant> {
     for (at, operation) in record.operations.iter().enumerate() {
         match &operation.outcome {
             Outcome::Ok(answer) => {
-                of_answer(&mut mutants, (record, &bounds), (at, operation), answer);
+                of_answer(&mut mutants, record, &bounds, at, operation, answer);
                 let forbidden = forbidden(&bounds, operation).filter(|_| answer.index().is_some());
                 mutants.extend(forbidden.map(|index| HistoryMutant::Index { at, index }));
             }
@@ -194,8 +194,10 @@ pub fn mutants_of(record: &Record) -> Vec<HistoryMutant> {
 
 fn of_answer(
     mutants: &mut Vec<HistoryMutant>,
-    (record, bounds): (&Record, &Bounds),
-    (at, operation): (usize, &Operation),
+    record: &Record,
+    bounds: &Bounds,
+    at: usize,
+    operation: &Operation,
     answer: &Answer,
 ) {
     let is_read = operation.request.mode().is_some();
@@ -449,7 +451,9 @@ impl HistoryMutant {
             }
             Self::OtherEvent { watch, at } => turn_around(Arc::make_mut(&mut record.watches[watch].entries[at])),
             Self::Ended { node } => {
-                let (time, how, words) = (0, IncidentKind::Stopped, String::new());
+                let time = 0;
+                let how = IncidentKind::Stopped;
+                let words = String::new();
                 record.settings.endings.push(Incident { time, node, how, words });
             }
             Self::Grown { from } => {

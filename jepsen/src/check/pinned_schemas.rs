@@ -79,7 +79,8 @@ pub(super) fn judge(verdict: &mut Verdict, record: &Record, known: &FirstSeen) {
                     }
                 };
                 verdict.expect(!is_wrong, here, || {
-                    let (node, asked) = (operation.node, operation.request.name());
+                    let node = operation.node;
+                    let asked = operation.request.name();
                     format!("node {node} refused a {asked} that names {name}, which was released all the while")
                 });
             }
@@ -97,8 +98,10 @@ mod tests {
 
     /// Something that a client does in some second, for half a second.
     fn operation(second: u64, request: Request, outcome: Outcome) -> Operation {
-        let (start, end) = (second * 1_000, second * 1_000 + 500);
-        let (workload, store) = (Workload::Schema, Store::Default);
+        let start = second * 1_000;
+        let end = second * 1_000 + 500;
+        let workload = Workload::Schema;
+        let store = Store::Default;
         Operation { index: second, process: second, workload, node: 1, store, start, end, request, outcome }
     }
 

@@ -14,7 +14,8 @@ type Written<'a> = (&'a Operation, Option<Qualifiers>);
 
 pub(super) fn check(record: &Record) -> [Verdict; 2] {
     let mut verdicts = [Verdict::new(Property::Caveats), Verdict::new(Property::Expiration)];
-    let (written, clocks) = (writes(record), Clocks::of(record));
+    let written = writes(record);
+    let clocks = Clocks::of(record);
     // Zookies come from the writes of the same client.
     let by_index: BTreeMap<u64, &Operation> = about_terms(record).map(|o| (o.index, o)).collect();
     for operation in about_terms(record) {

@@ -28,7 +28,8 @@ impl<'a> Bounds<'a> {
             least = least.min(*index);
             *index = least;
         }
-        let (timeline, ceiling_ms) = (Timeline::of(&record.operations), record.settings.ceiling_ms);
+        let timeline = Timeline::of(&record.operations);
+        let ceiling_ms = record.settings.ceiling_ms;
         Self { timeline, floors: floors(record), ceiling_ms, later }
     }
 

@@ -16,12 +16,14 @@ const GROWTH_FILES: u64 = 32;
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Footprint);
     for ((node, process), life) in lives(&record.footprints) {
-        let (early, late) = (quarter(&life, 1), quarter(&life, 3));
+        let early = quarter(&life, 1);
+        let late = quarter(&life, 3);
         for (what, of, slack) in [
             ("KiB resident", resident as fn(&ResourceUsage) -> u64, GROWTH_KIB),
             ("open files", files as fn(&ResourceUsage) -> u64, GROWTH_FILES),
         ] {
-            let (before, after) = (median(early, of), median(late, of));
+            let before = median(early, of);
+            let after = median(late, of);
             verdict.expect(after <= before + before * GROWTH_PERCENT / 100 + slack, &[], || {
                 format!(
                     "node {node}, process {process}: {before} {what} in the second quarter of its life, {after} in its \

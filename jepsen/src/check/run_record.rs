@@ -146,8 +146,12 @@ impl Record {
         let watches = self.watches.extract_if(.., |session| !session.store.is_default()).collect();
         if !operations.is_empty() {
             let settings = self.settings.clone();
-            let (chain, faults, footprints) = (Vec::new(), Vec::new(), Vec::new());
-            let (edges, rows, elsewhere) = (Vec::new(), Vec::new(), None);
+            let chain = Vec::new();
+            let faults = Vec::new();
+            let footprints = Vec::new();
+            let edges = Vec::new();
+            let rows = Vec::new();
+            let elsewhere = None;
             let elsewhere =
                 Self { settings, operations, log, watches, chain, faults, footprints, edges, rows, elsewhere };
             self.elsewhere = Some(Box::new(elsewhere));

@@ -46,8 +46,10 @@ pub(super) enum Wrong {
 
 impl<'a> Schemas<'a> {
     pub(super) fn of(changes: impl Iterator<Item = &'a Change<'a>>) -> Self {
-        let (judges, used) = (BTreeSet::new(), BTreeSet::new());
-        let (names, acknowledged) = (BTreeMap::new(), BTreeMap::new());
+        let judges = BTreeSet::new();
+        let used = BTreeSet::new();
+        let names = BTreeMap::new();
+        let acknowledged = BTreeMap::new();
         let mut schemas = Self { judges, names, acknowledged, unknown: Vec::new(), used, explained: 0, entered: 0 };
         for change in changes {
             schemas.names.extend(kept_as(change));
@@ -199,8 +201,10 @@ mod tests {
     const NAME: &str = "41-6b04da1d";
 
     fn operation(second: u64, request: Request, outcome: Outcome) -> Operation {
-        let (start, end) = (second * 1_000_000_000, second * 1_000_000_000 + 1_000);
-        let (workload, store) = (Workload::Schema, Store::Default);
+        let start = second * 1_000_000_000;
+        let end = second * 1_000_000_000 + 1_000;
+        let workload = Workload::Schema;
+        let store = Store::Default;
         Operation { index: second, process: second, workload, node: 1, store, start, end, request, outcome }
     }
 
@@ -273,7 +277,8 @@ mod tests {
                 turn(6, last, at(40)),
             ]
         };
-        let (finish, back) = (VersionChange::Finish, VersionChange::Back);
+        let finish = VersionChange::Finish;
+        let back = VersionChange::Back;
         for (last, index, allowed, expected) in [
             (&finish, 19, [true, true], 0),
             (&finish, 20, [false, true], 0),

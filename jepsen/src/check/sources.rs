@@ -53,10 +53,14 @@ fn at_the_end(verdict: &mut Verdict, rows: &[Row], there: &BTreeSet<&Relationshi
     }
     let wanted: BTreeSet<&Relationship> = last.values().flat_map(|row| &row.relationships).collect();
     for relationship in wanted.union(there) {
-        let (is_wanted, is_there) = (wanted.contains(relationship), there.contains(relationship));
-        verdict.expect(is_wanted == is_there, &[], || match is_there {
-            true => format!("{relationship} is there at the end, and no row gives it"),
-            false => format!("{relationship} is not there at the end, and a row gives it"),
+        let is_wanted = wanted.contains(relationship);
+        let is_there = there.contains(relationship);
+        verdict.expect(is_wanted == is_there, &[], || {
+            if is_there {
+                format!("{relationship} is there at the end, and no row gives it")
+            } else {
+                format!("{relationship} is not there at the end, and a row gives it")
+            }
         });
     }
 }
@@ -81,7 +85,8 @@ mod tests {
             let relationships = gives.split_whitespace().map(badge).collect();
             Row { key: "r".to_owned(), version: *version, relationships, enforced_at: None }
         };
-        let (log, rows) = ((1..).zip(log).map(entry).collect(), states.iter().map(row).collect());
+        let log = (1..).zip(log).map(entry).collect();
+        let rows = states.iter().map(row).collect();
         check(&Record { log, rows, ..synthetic_record::clean(1, 1) }).violations
     }
 

@@ -14,7 +14,8 @@ pub(super) fn check(record: &Record) -> Verdict {
     let of_kind = |wanted: bool| -> BTreeMap<&str, &Operation> {
         changes(record).filter(|(_, _, suspends)| *suspends == wanted).map(|(change, user, _)| (user, change)).collect()
     };
-    let (suspensions, resumptions) = (of_kind(true), of_kind(false));
+    let suspensions = of_kind(true);
+    let resumptions = of_kind(false);
     for operation in record.operations.iter().chain(&record.edges) {
         let Some(user) = user_of(operation) else { continue };
         let suspension = suspensions.get(user).filter(|suspension| suspension.start < operation.end);
@@ -33,7 +34,8 @@ pub(super) fn check(record: &Record) -> Verdict {
         }
         let is_in = operation.answer().is_some_and(|answer| lets_in(&operation.request, answer, user));
         verdict.expect(!is_in, &[suspension.index, operation.index], || {
-            let (late, asked) = ((operation.start - suspension.end) / 1_000_000, &operation.request);
+            let late = (operation.start - suspension.end) / 1_000_000;
+            let asked = &operation.request;
             format!("{} lets {user} in, asked {late} ms after the suspension was enforced: {asked:?}", operation.node)
         });
     }
@@ -93,8 +95,12 @@ mod tests {
         assert_eq!((check(&record).violations, check(&record).opportunities), (0, 3));
         let at = record.operations.iter().position(|operation| user_of(operation).is_some()).unwrap();
         let user = user_of(&record.operations[at]).unwrap().to_owned();
-        let (mode, text, beside) = (Mode::Minimal, str::to_owned, ReadMetadata::default);
-        let (kind, id, permission) = (|| text("document"), || user.clone(), || text("view"));
+        let mode = Mode::Minimal;
+        let text = str::to_owned;
+        let beside = ReadMetadata::default;
+        let kind = || text("document");
+        let id = || user.clone();
+        let permission = || text("view");
         let found = || Answer::Found { index: Some(1), beside: beside(), ids: vec![id()] };
         let tree =
             Tree::Leaf { kind: kind(), id: id(), relation: text("viewer"), subjects: vec![Subject::user(&user)] };

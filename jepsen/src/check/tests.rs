@@ -24,7 +24,8 @@ fn record(operations: Vec<Operation>, log: Vec<LogEntry>) -> Record {
 
 /// The operation with this number, one after the other in time.
 fn operation(index: u64, workload: Workload, request: Request, outcome: Outcome) -> Operation {
-    let (start, end) = (index * 1_000_000_000, index * 1_000_000_000 + 1_000);
+    let start = index * 1_000_000_000;
+    let end = index * 1_000_000_000 + 1_000;
     Operation { index, process: 1, workload, node: 1, store: Store::Default, start, end, request, outcome }
 }
 
@@ -64,7 +65,8 @@ fn what_is_in_two_places_or_in_none_is_found() {
     let updates = set_up.map(|text| Update::Touch(link(text))).to_vec();
     let write = Write { op: "s".to_owned(), only_if: vec![], updates, idempotency_key: None };
     let set_up = operation(0, Workload::Setup, Request::Write(write), Outcome::Ok(Answer::written(1)));
-    let (mode, text) = (Mode::Minimal, |text: &str| text.to_owned());
+    let mode = Mode::Minimal;
+    let text = |text: &str| text.to_owned();
     let listed = |texts: &[&str]| Answer::Listed {
         index: Some(1),
         beside: ReadMetadata::default(),
@@ -153,7 +155,9 @@ fn what_a_floor_demands_that_changed_meanwhile_is_not_forgotten() {
     };
     let unknown = || Outcome::Info(Failure { reason: "gave-up".to_owned(), message: String::new() });
     let at = |index| Outcome::Ok(Answer::written(index));
-    let (first, full, none) = (floors(None, "turn_1"), floors(Some(Floor::Full), "turn_2"), floors(None, "turn_3"));
+    let first = floors(None, "turn_1");
+    let full = floors(Some(Floor::Full), "turn_2");
+    let none = floors(None, "turn_3");
     // Nothing, then full consistency, of which nobody told, from 10 on; nothing again from 30 on.
     let changes = [
         set(0, first.clone(), None, at(1)),
@@ -207,7 +211,9 @@ fn judged_by_terms(workload: Workload, writes: &[&str], (mode, question): (Mode,
 
 #[test]
 fn who_is_let_in_below_a_level_or_after_an_end_is_found() {
-    let (yes, no, open) = ((true, false), (false, false), (false, true));
+    let yes = (true, false);
+    let no = (false, false);
+    let open = (false, true);
     let writes = ["door:d#guest@user:u[level:3]", "door:d#guest@user:u[level:5]"];
     let first = Token { index: 1, from: 1 };
     for (mode, level, said, expected) in [
@@ -343,8 +349,8 @@ fn an_empty_answer_without_an_index_is_right_only_where_there_was_nothing() {
     ];
     for (read, expected) in cases {
         let what = format!("{read:?}");
-        let (operations, log) =
-            (vec![first.clone(), read, last.clone()], vec![first_entry.clone(), last_entry.clone()]);
+        let operations = vec![first.clone(), read, last.clone()];
+        let log = vec![first_entry.clone(), last_entry.clone()];
         assert_eq!(replayed(&record(operations, log)), [expected, 0, 0], "{what}");
     }
     // A delete that was under way may have been seen, and at the end everything has been.
@@ -468,7 +474,8 @@ fn what_is_removed_too_early_or_instead_of_another_or_untold_or_twice_is_found()
     const BEGUN_MS: u64 = 1_000_000;
     let pass = |ends: u64| Relationship::of(&format!("pass:p#holder@user:u[time:{}]", BEGUN_MS + ends));
     let write = |number: u64, workload, relationship: &Relationship| {
-        let (op, updates) = (format!("w{number}"), vec![Update::Touch(relationship.clone())]);
+        let op = format!("w{number}");
+        let updates = vec![Update::Touch(relationship.clone())];
         let logged = LogEntry { index: number, op: Some(op.clone()), updates: updates.clone(), schema: false };
         let request = Request::Write(Write { op, only_if: vec![], updates, idempotency_key: None });
         (operation(number, workload, request, Outcome::Ok(Answer::written(number))), logged)

@@ -68,7 +68,7 @@ impl Client {
     ) -> Result<Answer, ClientError> {
         let message = SetFloorsRequest {
             expected_version: replaces.map_or(0, |known| known.since),
-            floors: floors.iter().map(to_wire).collect(),
+            floors: floors.iter().map(|(kind, floor)| to_wire(kind, floor)).collect(),
         };
         let response = ConsistencyServiceClient::new(self.channel.clone()).set_floors(self.timed(message)).await?;
         Ok(Answer::written(self.index(response.get_ref().set_at.as_ref())?))
@@ -84,7 +84,7 @@ impl Client {
     }
 }
 
-fn to_wire((kind, floor): (&String, &Floor)) -> own::Floor {
+fn to_wire(kind: &str, floor: &Floor) -> own::Floor {
     let least = match floor {
         Floor::Full => Least::FullyConsistent(true),
         Floor::Stale(ms) => Least::MaxStaleness(prost_types::Duration {
@@ -93,7 +93,7 @@ fn to_wire((kind, floor): (&String, &Floor)) -> own::Floor {
             nanos: i32::try_from(ms % 1000 * 1_000_000).unwrap_or_default(),
         }),
     };
-    own::Floor { object_type: kind.clone(), least: Some(least) }
+    own::Floor { object_type: kind.to_owned(), least: Some(least) }
 }
 
 fn from_wire(floor: &own::Floor) -> Option<(String, Floor)> {
@@ -206,7 +206,7 @@ mod tests {
     fn floors_are_read_as_they_were_written() {
         for floor in [Floor::Full, Floor::Stale(1), Floor::Stale(2_500)] {
             let kind = "till".to_owned();
-            assert_eq!(from_wire(&to_wire((&kind, &floor))), Some((kind.clone(), floor)));
+            assert_eq!(from_wire(&to_wire(&kind, &floor)), Some((kind.clone(), floor)));
         }
         assert_eq!(from_wire(&own::Floor::default()), None);
     }

@@ -181,12 +181,12 @@ impl Client {
                 Request::Check { mode, questions } => self.check(*mode, questions, None).await,
                 Request::Pinned { mode, version, questions } => self.check(*mode, questions, Some(version)).await,
                 Request::ContentCheck { question } => self.content_check(question).await,
-                Request::List { mode, kind, id, page } => self.list(*mode, (kind, id.as_deref()), *page, nodes).await,
+                Request::List { mode, kind, id, page } => self.list(*mode, kind, id.as_deref(), *page, nodes).await,
                 Request::Resources { mode, kind, permission, user, page } => {
-                    self.resources(*mode, (kind, permission), user, *page, nodes).await
+                    self.resources(*mode, kind, permission, user, *page, nodes).await
                 }
-                Request::Subjects { mode, kind, id, permission } => self.subjects(*mode, (kind, id), permission).await,
-                Request::Expand { mode, kind, id, permission } => self.expand(*mode, (kind, id), permission).await,
+                Request::Subjects { mode, kind, id, permission } => self.subjects(*mode, kind, id, permission).await,
+                Request::Expand { mode, kind, id, permission } => self.expand(*mode, kind, id, permission).await,
             }
         };
         let result = tokio::time::timeout(self.deadline + GRACE, answered).await;
@@ -221,12 +221,14 @@ impl Client {
         }
         let response = PermissionsServiceClient::new(self.channel.clone()).write_relationships(rpc).await?;
         let says = |name: &str| response.metadata().get(name).map(|value| value == "true");
-        let (replayed, enforced) = (says(REPLAYED).unwrap_or_default(), says(ENFORCED));
+        let replayed = says(REPLAYED).unwrap_or_default();
+        let enforced = says(ENFORCED);
         Ok(Answer::Written { index: self.index(response.get_ref().written_at.as_ref())?, replayed, enforced })
     }
 
     async fn suspend(&self, user: &str, suspends: bool) -> Result<Answer, ClientError> {
-        let (mut service, subjects) = (SuspensionServiceClient::new(self.channel.clone()), vec![object("user", user)]);
+        let mut service = SuspensionServiceClient::new(self.channel.clone());
+        let subjects = vec![object("user", user)];
         let response = if suspends {
             let message = SuspendRequest { subjects, reason: "a test".to_owned(), ..Default::default() };
             service.suspend(self.awaited(message)).await?.map(|answer| answer.zookie)

@@ -146,7 +146,8 @@ pub(super) fn from_wire(relationship: &api::Relationship) -> Option<Qualifiers> 
         terms.level?;
     }
     if let Some(at) = &relationship.optional_expires_at {
-        let (seconds, nanos) = (u64::try_from(at.seconds).ok()?, u64::try_from(at.nanos).ok()?);
+        let seconds = u64::try_from(at.seconds).ok()?;
+        let nanos = u64::try_from(at.nanos).ok()?;
         terms.time = Some(seconds * 1000 + nanos / 1_000_000);
     }
     Some(terms)

@@ -53,7 +53,7 @@ impl Cluster {
         let logs = plan.folder.join(&name);
         let data = logs.join("copy");
         let mut words =
-            if is_edge { self.of_edge(plan, number, (&address, &data))? } else { of_connector(plan, &address)? };
+            if is_edge { self.of_edge(plan, number, &address, &data)? } else { of_connector(plan, &address)? };
         let followed = match self.followed_by(number) {
             Some(edge) => edge..=edge,
             None => 1..=self.size(),
@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     /// Arguments of an edge that listens on this address and keeps its copy in this folder.
-    fn of_edge(&self, plan: &Plan, number: usize, (address, copy): (&str, &Path)) -> Result<Vec<String>, ClusterError> {
+    fn of_edge(&self, plan: &Plan, number: usize, address: &str, copy: &Path) -> Result<Vec<String>, ClusterError> {
         let copy = copy.display().to_string();
         let mut words = owned(["edge", "run", "--plaintext", "--listen", address, "--folder", &copy]);
         words.extend(QUESTIONS.into_iter().flat_map(|question| owned(["--question", question])));
@@ -183,7 +183,8 @@ impl Client {
 
 /// Arguments of a connector on the host with this address.
 fn of_connector(plan: &Plan, address: &str) -> Result<Vec<String>, ClusterError> {
-    let (name, kind) = (Row::SOURCE, Row::KIND);
+    let name = Row::SOURCE;
+    let kind = Row::KIND;
     let (mapping, option, value) = match &plan.source {
         SourceLocation::File => {
             (format!("relations = [\"{kind}#holder\"]"), "--source", plan.folder.join(Row::FILE).display().to_string())

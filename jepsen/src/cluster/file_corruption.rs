@@ -142,7 +142,8 @@ impl Corruption {
 
 /// Collects all files of a node that can be damaged, with their lengths.
 fn collect(data: &Path, files: &mut Vec<(Purpose, PathBuf, u64)>) -> io::Result<()> {
-    let (state, snapshots) = (data.join("state"), data.join("snapshots"));
+    let state = data.join("state");
+    let snapshots = data.join("snapshots");
     collect_below(
         data,
         &|purpose, file| {

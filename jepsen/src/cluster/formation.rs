@@ -101,7 +101,8 @@ impl Cluster {
         let mut cluster = Self::empty(plan, Some(network), Some(disks.clone()));
         for number in 1..=plan.hosts() {
             let network = cluster.network.as_ref().expect("it was just put there");
-            let (address, namespace) = (network.address(number), Some(network.namespace(number)));
+            let address = network.address(number);
+            let namespace = Some(network.namespace(number));
             if number > plan.size() {
                 cluster.add_beside(plan, number, format!("{address}:{CLIENT_PORT}"), namespace)?;
             } else {
@@ -154,7 +155,7 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let logs = plan.folder.join(format!("node-{number}"));
         let data = disk.as_ref().map_or(logs.as_path(), Disk::path).join("data");
-        let config = plan.configuration(number, (host, client, peer), &data);
+        let config = plan.configuration(number, host, client, peer, &data);
         let file = logs.join("quorate.toml");
         let written = std::fs::create_dir_all(&logs).and_then(|()| std::fs::write(&file, config));
         written.map_err(|error| ClusterError::File(file.clone(), error))?;

@@ -42,12 +42,14 @@ impl Network {
     /// Regions that are far apart need it.
     pub(super) fn create(nodes: usize, delays: bool, regions: &Regions) -> Result<Self, SystemError> {
         let mut network = Self { names: Names::own(), nodes, regions: regions.clone(), far: None };
-        let (bridge, subnet) = (network.names.bridge(), network.names.subnet());
+        let bridge = network.names.bridge();
+        let subnet = network.names.subnet();
         run(&format!("ip link add {bridge} type bridge"))?;
         run(&format!("ip addr add {subnet}.254/24 dev {bridge}"))?;
         run(&format!("ip link set {bridge} up"))?;
         for node in 1..=nodes {
-            let (space, cable) = (network.names.namespace(node), network.names.cable(node));
+            let space = network.names.namespace(node);
+            let cable = network.names.cable(node);
             run(&format!("ip netns add {space}"))?;
             run(&format!("ip link add {cable} type veth peer name eth0 netns {space}"))?;
             run(&format!("ip link set {cable} master {bridge} up"))?;

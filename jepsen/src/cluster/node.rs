@@ -74,7 +74,8 @@ impl Node {
         }
         // The log continues over restarts: what happened before a kill often explains a failure after it.
         let append = |name: &str| OpenOptions::new().append(true).create(true).open(self.logs.join(name));
-        let (out, log): (File, File) = (append("out")?, append("log")?);
+        let out: File = append("out")?;
+        let log: File = append("log")?;
         let mut command = match &self.namespace {
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
@@ -225,8 +226,12 @@ impl Drop for Node {
 impl Node {
     /// One that does not run, with its logs in this folder.
     pub(crate) fn for_test(logs: &Path) -> Self {
-        let (binary, data) = (Path::new("/bin/true"), logs.join("data"));
-        let (namespace, mutant, clock, disk) = (None, None, None, None);
+        let binary = Path::new("/bin/true");
+        let data = logs.join("data");
+        let namespace = None;
+        let mutant = None;
+        let clock = None;
+        let disk = None;
         let arguments = Vec::new();
         let parts = Parts { binary, namespace, mutant, clock, arguments, data, logs: logs.to_owned(), disk };
         Self::prepare(parts).expect("a folder for tests can be written")

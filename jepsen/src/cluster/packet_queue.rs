@@ -79,7 +79,8 @@ impl<P> PacketQueue<P> {
     pub(super) fn take(&mut self, arrival: Arrival, packet: P) -> Result<(), P> {
         let Arrival { now, sender, bytes, scattered } = arrival;
         let way = sender.and_then(|node| self.ways.get_mut(node.checked_sub(1)?));
-        let (mut due, mut is_late) = (now, false);
+        let mut due = now;
+        let mut is_late = false;
         if let Some((way, free)) = way {
             if let Some(rate) = way.bytes_a_second {
                 let begins = free.map_or(now, |free| free.max(now));
@@ -129,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_packet_takes_as_long_as_its_way_and_none_is_overtaken_on_it() {
-        let (mut wires, now) = (wires(None), Instant::now());
+        let mut wires = wires(None);
+        let now = Instant::now();
         for (number, sender) in [(1, Some(2)), (2, Some(2)), (3, Some(1)), (4, None), (5, Some(9)), (6, Some(0))] {
             wires.take(Arrival { now, sender, bytes: 100, scattered: false }, number).unwrap();
         }
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_narrow_link_lets_packets_through_one_by_one_and_drops_what_does_not_fit() {
-        let (mut wires, now) = (wires(Some(1_000)), Instant::now());
+        let mut wires = wires(Some(1_000));
+        let now = Instant::now();
         let mut send = |number| wires.take(Arrival { now, sender: Some(2), bytes: 300, scattered: false }, number);
         assert_eq!([send(1), send(2), send(3)], [Ok(()), Ok(()), Err(3)]);
         assert_eq!(arrivals(&mut wires, now), [(450, 1), (750, 2)]);
@@ -146,7 +149,8 @@ mod tests {
 
     #[test]
     fn scattered_packets_overtake_each_other() {
-        let (mut wires, now) = (wires(None), Instant::now());
+        let mut wires = wires(None);
+        let now = Instant::now();
         for number in 0..100 {
             wires.take(Arrival { now, sender: Some(1), bytes: 100, scattered: true }, number).unwrap();
         }

@@ -58,7 +58,7 @@ impl Plan {
     }
 
     /// The configuration of a node with these ports and this folder for its data.
-    pub(super) fn configuration(&self, number: usize, (host, client, peer): (&str, u16, u16), data: &Path) -> String {
+    pub(super) fn configuration(&self, number: usize, host: &str, client: u16, peer: u16, data: &Path) -> String {
         format!(
             "data_dir = {data:?}\n[client]\nlisten = \"{host}:{client}\"\nkeys = [{KEY:?}]\nplaintext = true\n\
              [peer]\nplaintext = true\nlisten = \"{host}:{peer}\"\n[raft]\nsnapshot_after_entries = {after}\nkeep_entries = {keep}\n[reads]\n\

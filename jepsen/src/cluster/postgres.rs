@@ -37,7 +37,8 @@ impl Postgres {
         let folder = Names::own().database();
         let unwritable = |error| ClusterError::File(folder.clone(), error);
         fs::create_dir(&folder).map_err(unwritable)?;
-        let (bin, home) = (programs.display(), folder.display());
+        let bin = programs.display();
+        let home = folder.display();
         let mut setpriv = "setpriv --pdeathsig=QUIT".to_owned();
         if fs::metadata(&folder).map_err(unwritable)?.uid() == 0 {
             run(&format!("chown {USER} {home}"))?;

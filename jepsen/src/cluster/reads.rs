@@ -136,7 +136,8 @@ impl Client {
     pub(super) async fn list(
         &self,
         mode: Mode,
-        (kind, id): (&str, Option<&str>),
+        kind: &str,
+        id: Option<&str>,
         page: Option<u32>,
         nodes: &[Self],
     ) -> Result<Answer, ClientError> {
@@ -145,7 +146,9 @@ impl Client {
             optional_resource_id: id.unwrap_or_default().to_owned(),
             ..Default::default()
         };
-        let (mut state, mut first, mut relationships) = (OneState::default(), None, Vec::new());
+        let mut state = OneState::default();
+        let mut first = None;
+        let mut relationships = Vec::new();
         let mut pages = Pages::of(self, page, nodes);
         while let Some((node, cursor)) = pages.next() {
             let message = api::ReadRelationshipsRequest {
@@ -157,7 +160,9 @@ impl Client {
             let mut permissions = PermissionsServiceClient::new(node.channel.clone());
             let response = permissions.read_relationships(self.read(message, mode)).await?;
             let mut said = beside(response.metadata());
-            let (mut stream, mut rows, mut after) = (response.into_inner(), 0, None);
+            let mut stream = response.into_inner();
+            let mut rows = 0;
+            let mut after = None;
             while let Some(row) = stream.message().await? {
                 state.note(self.index(row.read_at.as_ref())?)?;
                 relationships.extend(row.relationship.as_ref().and_then(relationship_from_wire));
@@ -173,12 +178,15 @@ impl Client {
     pub(super) async fn resources(
         &self,
         mode: Mode,
-        (kind, permission): (&str, &str),
+        kind: &str,
+        permission: &str,
         user: &str,
         page: Option<u32>,
         nodes: &[Self],
     ) -> Result<Answer, ClientError> {
-        let (mut state, mut first, mut ids) = (OneState::default(), None, Vec::new());
+        let mut state = OneState::default();
+        let mut first = None;
+        let mut ids = Vec::new();
         let mut pages = Pages::of(self, page, nodes);
         while let Some((node, cursor)) = pages.next() {
             let message = api::LookupResourcesRequest {
@@ -193,7 +201,9 @@ impl Client {
             let mut permissions = PermissionsServiceClient::new(node.channel.clone());
             let response = permissions.lookup_resources(self.read(message, mode)).await?;
             let mut said = beside(response.metadata());
-            let (mut stream, mut rows, mut after) = (response.into_inner(), 0, None);
+            let mut stream = response.into_inner();
+            let mut rows = 0;
+            let mut after = None;
             while let Some(row) = stream.message().await? {
                 state.note(self.index(row.looked_up_at.as_ref())?)?;
                 ids.push(row.resource_object_id);
@@ -209,7 +219,8 @@ impl Client {
     pub(super) async fn subjects(
         &self,
         mode: Mode,
-        (kind, id): (&str, &str),
+        kind: &str,
+        id: &str,
         permission: &str,
     ) -> Result<Answer, ClientError> {
         let message = api::LookupSubjectsRequest {
@@ -223,7 +234,8 @@ impl Client {
         let response = permissions.lookup_subjects(self.read(message, mode)).await?;
         let mut said = beside(response.metadata());
         let mut stream = response.into_inner();
-        let (mut state, mut ids) = (OneState::default(), Vec::new());
+        let mut state = OneState::default();
+        let mut ids = Vec::new();
         while let Some(row) = stream.message().await? {
             state.note(self.index(row.looked_up_at.as_ref())?)?;
             let lacking = || ClientError::Nonsense("a subject that was found is not named".to_owned());
@@ -236,7 +248,8 @@ impl Client {
     pub(super) async fn expand(
         &self,
         mode: Mode,
-        (kind, id): (&str, &str),
+        kind: &str,
+        id: &str,
         permission: &str,
     ) -> Result<Answer, ClientError> {
         let message = api::ExpandPermissionTreeRequest {

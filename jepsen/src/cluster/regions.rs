@@ -37,7 +37,8 @@ impl Regions {
     /// The longest travel time between two nodes.
     #[must_use]
     pub fn farthest(&self) -> Duration {
-        let (least, most) = (self.at_ms.iter().min(), self.at_ms.iter().max());
+        let least = self.at_ms.iter().min();
+        let most = self.at_ms.iter().max();
         Duration::from_millis(most.zip(least).map_or(0, |(most, least)| most - least))
     }
 

@@ -16,7 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(8);
 impl Cluster {
     /// Sends `METHOD /path` to a connector. Returns the status and the body; `None` if the outcome is unknown.
     pub async fn provision(&self, connector: usize, line: &str, body: &Value) -> Option<(u16, Value)> {
-        let (line, body) = (line.replacen(' ', " /scim/v2", 1), body.to_string());
+        let line = line.replacen(' ', " /scim/v2", 1);
+        let body = body.to_string();
         // In this version, a response ends with its connection, and is not in chunks.
         let request =
             format!("{line} HTTP/1.0\r\nauthorization: Bearer {TOKEN}\r\ncontent-length: {}\r\n\r\n{body}", body.len());

@@ -140,7 +140,9 @@ mod tests {
     fn equal_entries_are_kept_once_and_different_ones_stay_different() {
         let entry = |op: &str| LogEntry { index: 3, op: Some(op.to_owned()), updates: vec![], schema: false };
         let mut shared = SharedEntries::default();
-        let (one, other, odd) = (shared.share(entry("a")), shared.share(entry("a")), shared.share(entry("b")));
+        let one = shared.share(entry("a"));
+        let other = shared.share(entry("a"));
+        let odd = shared.share(entry("b"));
         assert!(Arc::ptr_eq(&one, &other));
         assert_eq!((one.op.as_deref(), odd.op.as_deref()), (Some("a"), Some("b")));
     }

@@ -81,7 +81,8 @@ pub fn pair<E: From<PairingError>>(events: impl Iterator<Item = Result<Event, E>
             let Invocation { workload, node, store, request } =
                 serde_json::from_value(event.value).map_err(wrong_value)?;
             let never = Failure { reason: "never-completed".to_owned(), message: String::new() };
-            let (index, start) = (event.index, event.time);
+            let index = event.index;
+            let start = event.time;
             let outcome = Outcome::Info(never);
             let operation = Operation { index, process, workload, node, store, start, end: u64::MAX, request, outcome };
             if pending.insert(process, operation).is_some() {

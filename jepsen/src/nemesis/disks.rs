@@ -36,7 +36,8 @@ pub(super) async fn power_cut(stage: &RunContext, victims: &[usize]) -> Injectio
     for node in &mut nodes {
         ran &= node.kill();
     }
-    let (mut lost, mut complaints) = (true, Vec::new());
+    let mut lost = true;
+    let mut complaints = Vec::new();
     for node in &mut nodes {
         match node.disk().map(Disk::cut) {
             Some(Ok(took)) => lost &= took,
@@ -203,7 +204,8 @@ pub(super) async fn install(stage: &RunContext, victim: usize) -> Injection {
     let logged = node.log_length();
     let began = Instant::now();
     // Its log may go further than what it had applied, but not further than what the others apply soon after.
-    let (mut had, mut purged) = (u64::MAX, 0);
+    let mut had = u64::MAX;
+    let mut purged = 0;
     while purged <= had && began.elapsed() < PURGED && !stage.stop.is_cancelled() {
         let asked = (1..=stage.cluster.size()).filter(|other| *other != victim).map(async |other| {
             // A node that is away delays the others no longer than this.

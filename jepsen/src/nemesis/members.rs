@@ -41,7 +41,9 @@ pub(super) async fn membership(stage: &RunContext, wanted: usize, asked: usize, 
         .extend(demoted.as_ref().err().map(|status| format!("demote: {:?}: {}", status.code(), status.message())));
     stage.wait(lasts).await;
     // Tried whatever the answer to the demotion was: without an answer it may have taken effect.
-    let (began, mut tries, mut promoted) = (Instant::now(), 0_usize, None);
+    let began = Instant::now();
+    let mut tries = 0_usize;
+    let mut promoted = None;
     while promoted.is_none() && began.elapsed() < GIVING_BACK {
         let through = (asked + tries) % stage.cluster.size() + 1;
         tries += 1;

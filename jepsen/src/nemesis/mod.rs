@@ -106,7 +106,9 @@ mod tests {
     use crate::cluster::Capabilities;
 
     fn record(kind: FaultKind, effective: bool) -> FaultRecord {
-        let (nodes, effective, detail) = (vec![1], Some(effective), serde_json::Value::Null);
+        let nodes = vec![1];
+        let effective = Some(effective);
+        let detail = serde_json::Value::Null;
         FaultRecord { kind, nodes, leader: None, from: 0, until: 1, effective, recovered_after: None, detail }
     }
 

@@ -62,7 +62,8 @@ fn cut(network: &Network, cuts: &[(usize, usize)]) -> Vec<String> {
 
 /// Removes all cuts. Returns how many packets were dropped, and the errors.
 fn heal(network: &Network, size: usize) -> (u64, Vec<String>) {
-    let (mut packets, mut complaints) = (0, Vec::new());
+    let mut packets = 0;
+    let mut complaints = Vec::new();
     for node in 1..=size {
         // Retried once: a cut that stays would affect all that follows.
         match network.heal(node).or_else(|_| network.heal(node)) {
@@ -96,7 +97,8 @@ pub(super) async fn partition(
 
 pub(super) async fn flapping(stage: &RunContext, cuts: &[(usize, usize)], lasts: Duration, victim: usize) -> Injection {
     let Some(network) = stage.cluster.network() else { return Injection::none("no network of its own") };
-    let (mut packets, mut complaints) = (0, Vec::new());
+    let mut packets = 0;
+    let mut complaints = Vec::new();
     for _ in 0..4 {
         complaints.extend(cut(network, cuts));
         stage.wait(lasts / 8).await;

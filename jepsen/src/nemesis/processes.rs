@@ -54,7 +54,8 @@ const BACK: Duration = Duration::from_secs(10);
 
 /// Restarts every node, each when the one before it answers again, as in a rollout of a new version.
 pub(super) async fn rolling(stage: &RunContext, order: &[usize]) -> Injection {
-    let (mut all, mut clean) = (true, true);
+    let mut all = true;
+    let mut clean = true;
     for victim in order {
         let mut node = stage.cluster.node(*victim).lock().await;
         let (restarted, stopped) = stop_and_start(&mut node).await;
@@ -136,7 +137,9 @@ pub(super) async fn clock(stage: &RunContext, victims: &[usize], lasts: Duration
         return Injection::none("no clock that can be set");
     }
     let lasts = lasts.max(if matches!(wrong, ClockFault::Drift(_)) { LONG_DRIFT } else { LONG_JUMP });
-    let (began, mut furthest, mut complaints) = (Instant::now(), 0.0_f64, Vec::new());
+    let began = Instant::now();
+    let mut furthest = 0.0_f64;
+    let mut complaints = Vec::new();
     let mut asked = JoinSet::new();
     while began.elapsed() < lasts && !stage.stop.is_cancelled() {
         for (_, clock) in &clocks {
@@ -152,7 +155,8 @@ pub(super) async fn clock(stage: &RunContext, victims: &[usize], lasts: Duration
             }
         }
         // Only what is logged from here to the next look counts.
-        let (looked, logged) = (Instant::now(), clocks.iter().map(|(_, clock)| clock.logged()).collect::<Vec<u64>>());
+        let looked = Instant::now();
+        let logged = clocks.iter().map(|(_, clock)| clock.logged()).collect::<Vec<u64>>();
         stage.wait(TICK).await;
         for ((_, clock), from) in clocks.iter().zip(logged) {
             let ahead = certain(clock.ahead(from).unwrap_or_default(), looked.elapsed());

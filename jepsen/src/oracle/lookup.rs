@@ -10,19 +10,19 @@ use crate::history::{Qualifiers, Relationship, Subject, Tree};
 pub fn resources(state: &State, rules: &Rules, (kind, permission): (&str, &str), user: &str) -> BTreeSet<String> {
     // Every permission on an object needs some relationship of that object.
     let ids: BTreeSet<String> = state.list(kind, None).into_iter().map(|relationship| relationship.id).collect();
-    let may = |id: &String| is_allowed(state, rules, &question((kind, id), permission, user));
+    let may = |id: &String| is_allowed(state, rules, &question(kind, id, permission, user));
     ids.into_iter().filter(may).collect()
 }
 
 /// Ids of the users who have a permission on an object.
 #[must_use]
-pub fn users(state: &State, rules: &Rules, (kind, id): (&str, &str), permission: &str) -> BTreeSet<String> {
+pub fn users(state: &State, rules: &Rules, kind: &str, id: &str, permission: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
-    name_all(state, (kind, id), &mut BTreeSet::new(), &mut named);
-    named.into_iter().filter(|user| is_allowed(state, rules, &question((kind, id), permission, user))).collect()
+    name_all(state, kind, id, &mut BTreeSet::new(), &mut named);
+    named.into_iter().filter(|user| is_allowed(state, rules, &question(kind, id, permission, user))).collect()
 }
 
-fn question((kind, id): (&str, &str), permission: &str, user: &str) -> Relationship {
+fn question(kind: &str, id: &str, permission: &str, user: &str) -> Relationship {
     Relationship {
         kind: kind.to_owned(),
         id: id.to_owned(),
@@ -33,13 +33,13 @@ fn question((kind, id): (&str, &str), permission: &str, user: &str) -> Relations
 }
 
 /// All users that relationships of the object name, directly or through the objects that they name.
-fn name_all(state: &State, (kind, id): (&str, &str), seen: &mut BTreeSet<Subject>, named: &mut BTreeSet<String>) {
+fn name_all(state: &State, kind: &str, id: &str, seen: &mut BTreeSet<Subject>, named: &mut BTreeSet<String>) {
     for relationship in state.list(kind, Some(id)) {
         let subject = relationship.subject;
         if subject.kind == "user" {
             named.insert(subject.id);
         } else if seen.insert(subject.clone()) {
-            name_all(state, (&subject.kind, &subject.id), seen, named);
+            name_all(state, &subject.kind, &subject.id, seen, named);
         }
     }
 }
@@ -115,9 +115,9 @@ mod tests {
         let rules = Rules::version(0);
         assert_eq!(resources(&state, rules, ("desk", "use"), "ann"), set(&["a", "c"]));
         assert_eq!(resources(&state, rules, ("desk", "use"), "dan"), set(&[]));
-        assert_eq!(users(&state, rules, ("desk", "b"), "use"), set(&["bob"]));
-        assert_eq!(users(&state, rules, ("document", "d"), "view"), set(&["cid"]));
-        assert_eq!(users(&state, rules, ("document", "e"), "view"), set(&[]));
+        assert_eq!(users(&state, rules, "desk", "b", "use"), set(&["bob"]));
+        assert_eq!(users(&state, rules, "document", "d", "view"), set(&["cid"]));
+        assert_eq!(users(&state, rules, "document", "e", "view"), set(&[]));
     }
 
     #[test]

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn other_terms_are_a_change_and_a_deletion_tells_what_went() {
-        let (three, four) = ("door:d#guest@user:u[level:3]", "door:d#guest@user:u[level:4]");
+        let three = "door:d#guest@user:u[level:3]";
+        let four = "door:d#guest@user:u[level:4]";
         let mut state = State::default();
         state.apply(&[touch(three)]);
         assert_eq!(state.effect_of(&[touch(three)]), []);

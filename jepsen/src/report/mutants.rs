@@ -219,7 +219,9 @@ mod tests {
     }
 
     fn table(row: MutantRow, control: ControlRow) -> MutantTable {
-        let (time, command, commit) = ("t".to_owned(), "c".to_owned(), "1".to_owned());
+        let time = "t".to_owned();
+        let command = "c".to_owned();
+        let commit = "1".to_owned();
         MutantTable { time, command, commit, mutants: vec![row], controls: vec![control] }
     }
 

@@ -76,7 +76,8 @@ fn properties(out: &mut String, judgement: &RunResult) {
     );
     let rows = judgement.verdicts.iter().map(|verdict| {
         let bound = verdict.upper_bound().map_or("-".to_owned(), |bound| format!("{bound:.1e}"));
-        let (property, trusts) = (verdict.property, if verdict.property.trusts_indexes() { "yes" } else { "no" });
+        let property = verdict.property;
+        let trusts = if verdict.property.trusts_indexes() { "yes" } else { "no" };
         vec![
             Cell::text(property.name()),
             Cell::text(property.statement()),

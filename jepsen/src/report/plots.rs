@@ -163,7 +163,8 @@ fn chart(path: &Path, title: &str, unit: &str, logarithmic: bool, series: &[Seri
         .build_cartesian_2d(0.0..right, bottom..scale(top))?;
     let mut named: Vec<FaultKind> = Vec::new();
     for fault in &record.faults {
-        let (from, until) = (seconds(fault.from), seconds(fault.until).max(seconds(fault.from) + 0.1));
+        let from = seconds(fault.from);
+        let until = seconds(fault.until).max(seconds(fault.from) + 0.1);
         let style = colour_of(fault.kind).mix(0.3).filled();
         // Two halves, since two faults may go on at the same time.
         let height = scale(top) - bottom;

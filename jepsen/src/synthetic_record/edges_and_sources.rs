@@ -14,7 +14,8 @@ impl Simulation {
         let answered = self.operations.iter().map(|operation| operation.end).max().unwrap_or_default();
         for turn in 0..TURNS {
             let slot = |n: u64| {
-                let (number, start) = (700_000 + 10 * turn + n, answered + (10 * turn + n + 1) * MS);
+                let number = 700_000 + 10 * turn + n;
+                let start = answered + (10 * turn + n + 1) * MS;
                 Slot { index: number, process: number, start, at: start + 10, end: start + 20 }
             };
             let viewer = Relationship::of(&format!("document:edge{turn}#viewer@user:edge{turn}"));

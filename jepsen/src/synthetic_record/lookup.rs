@@ -12,13 +12,15 @@ impl Simulation {
     pub(super) fn lookup(&mut self, slot: Slot) {
         let mode = self.any_mode(slot);
         let (index, state, judges) = self.state(slot, mode, &[]);
-        let (beside, names) = (ReadMetadata::default(), |text: &str| text.to_owned());
+        let beside = ReadMetadata::default();
+        let names = |text: &str| text.to_owned();
         let rules = |object| Rules::version(judges.of_list(object));
         let found = |ids: BTreeSet<String>| {
             let index = (!ids.is_empty()).then_some(index);
             Answer::Found { index, beside: ReadMetadata::default(), ids: ids.into_iter().collect() }
         };
-        let (desk, see) = (names("desk"), names("see"));
+        let desk = names("desk");
+        let see = names("see");
         let (request, answer) = match self.random.random_range(0..5) {
             0 => {
                 let user = names("eve");
@@ -33,7 +35,7 @@ impl Simulation {
                 )
             }
             2 => {
-                let answer = found(users(&state, rules(("desk", "b")), ("desk", "b"), "use"));
+                let answer = found(users(&state, rules(("desk", "b")), "desk", "b", "use"));
                 (Request::Subjects { mode, kind: desk, id: names("b"), permission: names("use") }, answer)
             }
             3 => {

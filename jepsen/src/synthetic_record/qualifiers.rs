@@ -21,7 +21,8 @@ impl Simulation {
     }
 
     pub(super) fn caveat(&mut self, slot: Slot) {
-        let (name, level): (String, u32) = (self.own(slot, Workload::Caveat), self.random.random_range(1..6));
+        let name: String = self.own(slot, Workload::Caveat);
+        let level: u32 = self.random.random_range(1..6);
         if self.random.random_bool(0.4) {
             let relation = ["guest", "guest", "barred"][self.random.random_range(0..3)];
             let granted = Relationship::of(&format!("door:{name}#{relation}@user:u[level:{level}]"));

@@ -62,7 +62,8 @@ impl Simulation {
             self.lookup(next());
             self.ask_by(next(), &kept);
             if self.latest().3.rollout.is_some() {
-                let (request, reason) = (Request::Schema { op: self.name(), version }, Failure::WRONG_STATE.to_owned());
+                let request = Request::Schema { op: self.name(), version };
+                let reason = Failure::WRONG_STATE.to_owned();
                 let refused = Outcome::Fail(Failure { reason, message: String::new() });
                 self.push(next(), Workload::Schema, request, refused);
             }

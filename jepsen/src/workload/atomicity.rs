@@ -25,7 +25,8 @@ pub(super) async fn run_mover(mut hand: ClientProcess) {
             continue;
         }
         let before = vec![held[first].clone(), held[second].clone()];
-        let (mut one, mut other) = (held[first].clone(), held[second].clone());
+        let mut one = held[first].clone();
+        let mut other = held[second].clone();
         std::mem::swap(&mut one.subject, &mut other.subject);
         let updates = before.iter().cloned().map(Update::Delete).chain([one, other].map(Update::Touch)).collect();
         let write = Write { op: hand.name(), only_if: before, updates, idempotency_key: None };
@@ -37,7 +38,8 @@ pub(super) async fn run_mover(mut hand: ClientProcess) {
 /// Lists, in one page or in several, and checks every thing in every place at once.
 pub(super) async fn run_reader(mut hand: ClientProcess) {
     while !hand.is_over() {
-        let (mode, node) = (hand.any_mode(), hand.any_node());
+        let mode = hand.any_mode();
+        let node = hand.any_node();
         if hand.random.random_bool(0.6) {
             let kind = KINDS[hand.random.random_range(0..KINDS.len())].to_owned();
             let page = hand.random.random_bool(0.5).then(|| hand.random.random_range(1..=3));
@@ -57,15 +59,18 @@ const READERS: [&str; 3] = ["r", "w", "both"];
 /// Looks objects and users up, expands, and checks in bulk.
 pub(super) async fn run_lookup(mut hand: ClientProcess) {
     while !hand.is_over() {
-        let (mode, node) = (hand.any_mode(), hand.any_node());
+        let mode = hand.any_mode();
+        let node = hand.any_node();
         let random = &mut hand.random;
         let desk = DESKS[random.random_range(0..DESKS.len())].0.to_owned();
         let user = USERS[random.random_range(0..USERS.len())].to_owned();
         let memo = format!("m{}", random.random_range(0..MEMOS));
         let reader = READERS[random.random_range(0..READERS.len())].to_owned();
         let page = random.random_bool(0.7).then(|| random.random_range(1..=3));
-        let (of_desk, of_memo) = ("desk".to_owned(), "memo".to_owned());
-        let (used, seen) = ("use".to_owned(), "see".to_owned());
+        let of_desk = "desk".to_owned();
+        let of_memo = "memo".to_owned();
+        let used = "use".to_owned();
+        let seen = "see".to_owned();
         let request = match random.random_range(0..7) {
             0 => Request::Resources { mode, kind: of_desk, permission: used, user, page: None },
             1 => Request::Resources { mode, kind: of_memo, permission: seen, user: reader, page },

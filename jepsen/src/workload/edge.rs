@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The updates that let in the user with the document's name, and the one that shuts the user out.
 fn way(name: &str, which: usize) -> (Vec<Update>, Update) {
     let of = |text: &str| Relationship::of(&text.replace('*', name));
-    let (viewer, banned) = (of("document:*#viewer@user:*"), of("document:*#banned@user:*"));
+    let viewer = of("document:*#viewer@user:*");
+    let banned = of("document:*#banned@user:*");
     let through = |first: &str, last: &str| {
         let last = of(last);
         (vec![Update::Touch(of(first)), Update::Touch(last.clone())], Update::Delete(last))
@@ -64,7 +65,8 @@ pub(super) async fn run_reader(mut hand: ClientProcess, edge: usize) {
         };
         let request = match hand.random.random_range(0..16) {
             0 => {
-                let (kind, permission) = (newest.kind, newest.relation);
+                let kind = newest.kind;
+                let permission = newest.relation;
                 Request::Resources { mode, kind, permission, user: newest.subject.id, page: None }
             }
             1 => Request::Subjects { mode, kind: newest.kind, id: newest.id, permission: newest.relation },

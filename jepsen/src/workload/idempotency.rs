@@ -16,7 +16,8 @@ pub(super) async fn run(mut hand: ClientProcess, mut other: ClientProcess) {
         let name = hand.name();
         let marker = Relationship::of(&format!("marker:{name}#holder@user:{name}"));
         let keyed = keyed(&name, &name, &marker);
-        let (node, elsewhere) = (hand.any_node(), hand.any_node());
+        let node = hand.any_node();
+        let elsewhere = hand.any_node();
         if hand.random.random_bool(0.5) {
             tokio::join!(hand.ask(node, keyed.clone()), other.ask(elsewhere, keyed.clone()));
         } else {

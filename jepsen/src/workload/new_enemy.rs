@@ -13,7 +13,9 @@ const READERS: usize = 3;
 pub(super) async fn run_a(mut hand: ClientProcess) {
     while !hand.is_over() {
         let name = hand.name();
-        let (folder, document, user) = (format!("folder:{name}"), format!("document:{name}"), format!("user:{name}"));
+        let folder = format!("folder:{name}");
+        let document = format!("document:{name}");
+        let user = format!("user:{name}");
         let member = Relationship::of(&format!("{folder}#viewer@{user}"));
         let parent = Relationship::of(&format!("{document}#parent@{folder}"));
         let question = Relationship::of(&format!("{document}#view@{user}"));
@@ -44,7 +46,8 @@ pub(super) async fn run_a(mut hand: ClientProcess) {
 pub(super) async fn run_b(mut hand: ClientProcess) {
     while !hand.is_over() {
         let name = hand.name();
-        let (document, user) = (format!("document:{name}"), format!("user:{name}"));
+        let document = format!("document:{name}");
+        let user = format!("user:{name}");
         let granted = Relationship::of(&format!("{document}#viewer@{user}"));
         let question = Relationship::of(&format!("{document}#view@{user}"));
         let node = hand.any_node();

@@ -85,7 +85,10 @@ impl Recorder {
     /// Writes the line of an [`Event`](crate::history::Event). All clients wait for each other here, so that only what
     /// depends on the order is done under the lock.
     fn push(&self, kind: Kind, process: Process, f: &str, value: &impl Serialize) -> u64 {
-        let (kind, process, f, value) = (json(&kind), json(&process), json(&f), json(value));
+        let kind = json(&kind);
+        let process = json(&process);
+        let f = json(&f);
+        let value = json(value);
         let mut written = self.written.lock().expect("nothing panics while it holds the history");
         // Taken under the lock, so that the order of the events is the order of their times.
         let time = self.now();
@@ -159,7 +162,8 @@ mod tests {
         recorder.note("kill", Value::Null);
         assert_eq!(recorder.operations().unwrap(), []);
         let request = crate::history::Request::Schema { op: "s".to_owned(), version: 1 };
-        let (workload, store) = (crate::history::Workload::Schema, crate::history::Store::Default);
+        let workload = crate::history::Workload::Schema;
+        let store = crate::history::Store::Default;
         let invocation = Invocation { workload, node: 2, store, request };
         assert_eq!(recorder.invoke(7, &invocation), 1);
         let found = recorder.operations().unwrap();

@@ -88,7 +88,8 @@ pub(super) async fn run_reader(mut hand: ClientProcess) {
         let memo = hand.random.random_range(0..MEMOS);
         let question = |user| Relationship::of(&format!("memo:m{memo}#see@user:{user}"));
         let questions = ["r", "w", "both"].map(question);
-        let (mode, node) = (hand.any_mode(), hand.any_node());
+        let mode = hand.any_mode();
+        let node = hand.any_node();
         let version = hand.any_version().filter(|_| hand.random.random_bool(0.5));
         match version {
             Some(version) => {

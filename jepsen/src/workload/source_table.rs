@@ -149,9 +149,10 @@ fn statement(table: &str, row: &Row) -> String {
 
 /// Gives `row` its state while its partition is no part of the table.
 fn detached(row: &Row) -> String {
-    let (partition, from, to) = match row.key.as_str() < FIRST_HIGH {
-        true => ("low", "MINVALUE".to_owned(), format!("'{FIRST_HIGH}'")),
-        false => ("high", format!("'{FIRST_HIGH}'"), "MAXVALUE".to_owned()),
+    let (partition, from, to) = if row.key.as_str() < FIRST_HIGH {
+        ("low", "MINVALUE".to_owned(), format!("'{FIRST_HIGH}'"))
+    } else {
+        ("high", format!("'{FIRST_HIGH}'"), "MAXVALUE".to_owned())
     };
     format!(
         "ALTER TABLE badges DETACH PARTITION {partition};\n{}\

@@ -18,7 +18,8 @@ type Suspect = (String, Token);
 
 /// Lets users in, suspends them by the second client, whose changes wait, and resumes every other one.
 pub(super) async fn run([mut hand, mut enforcing]: [ClientProcess; 2]) {
-    let (nodes, mut suspended) = (hand.stage.cluster.size(), VecDeque::<Suspect>::new());
+    let nodes = hand.stage.cluster.size();
+    let mut suspended = VecDeque::<Suspect>::new();
     while !hand.is_over() {
         let user = hand.name();
         // The other user stays, so that a list of the document's users names its state.
@@ -64,7 +65,9 @@ async fn ask(hand: &mut ClientProcess, nodes: usize, (user, before): &Suspect) {
         _ => Mode::Minimal,
     };
     let question = |user: &str, of: &str| Relationship::of(&format!("document:{of}#view@user:{user}"));
-    let (kind, id, permission) = ("document".to_owned(), user.clone(), "view".to_owned());
+    let kind = "document".to_owned();
+    let id = user.clone();
+    let permission = "view".to_owned();
     let request = match hand.random.random_range(0..6) {
         0 => Request::Check { mode, questions: vec![question(user, user), question(&format!("{user}-other"), user)] },
         1 => Request::Resources { mode, kind, permission, user: id, page: None },

@@ -16,7 +16,8 @@ fn link(chain: &str, writer: &str, number: usize) -> Relationship {
 }
 
 pub(super) async fn run(writers: [ClientProcess; 2], readers: [ClientProcess; 2]) {
-    let ([mut first, mut second], [mut third, mut fourth]) = (writers, readers);
+    let [mut first, mut second] = writers;
+    let [mut third, mut fourth] = readers;
     while !first.is_over() {
         let chain = first.name();
         let writing = AtomicUsize::new(2);
@@ -41,7 +42,8 @@ async fn read(hand: &mut ClientProcess, chain: &str, writing: &AtomicUsize) {
     let mut last_look = false;
     while !last_look {
         last_look = writing.load(Ordering::Relaxed) == 0;
-        let (mode, node) = (hand.any_mode(), hand.any_node());
+        let mode = hand.any_mode();
+        let node = hand.any_node();
         let questions = || ["a", "b"].iter().flat_map(|writer| (0..LINKS).map(|number| link(chain, writer, number)));
         let request = if hand.random.random_bool(0.5) {
             Request::Check { mode, questions: questions().collect() }

@@ -56,7 +56,8 @@ impl EdgeService for Edge {
     ) -> Result<Response<Self::FollowStream>, Status> {
         const FIRST: &str = "the first message of an enforcement point must be its scope";
         let call = call(&self.services, &request).await?;
-        let (bounds, keeps_to_scope) = (bounds(request.extensions()), keeps_to_scope(request.metadata())?);
+        let bounds = bounds(request.extensions());
+        let keeps_to_scope = keeps_to_scope(request.metadata())?;
         let mut words = request.into_inner();
         let Some(Word::Scope(scope)) = words.message().await?.and_then(|first| first.message) else {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
@@ -87,8 +88,10 @@ impl EdgeService for Edge {
         &self,
         request: Request<wire::SetPointModeRequest>,
     ) -> Result<Response<wire::SetPointModeResponse>, Status> {
-        let (call, awaits) = (call(&self.services, &request).await?, awaits(request.metadata())?);
-        let (binding, request) = (binding(&request), request.into_inner());
+        let call = call(&self.services, &request).await?;
+        let awaits = awaits(request.metadata())?;
+        let binding = binding(&request);
+        let request = request.into_inner();
         let resource_type = TypeName::of(call.language, &request.resource_type);
         let resource_type = resource_type.map_err(|error| to_status(error.into()))?;
         let setting = to_setting(request.mode(), request.share).map_err(to_status)?;
@@ -140,7 +143,8 @@ impl EdgeService for Edge {
         let questions = to_questions(call.language, questions).map_err(to_status)?;
         let digest = self.services.digest_scope(call, questions, Revision::new(index), &bounds).await;
         let digest = digest.map_err(to_status)?;
-        let (sum, relationships) = (digest.to_bytes().to_vec(), digest.relationships());
+        let sum = digest.to_bytes().to_vec();
+        let relationships = digest.relationships();
         Ok(Response::new(wire::DigestScopeResponse { digest: sum, relationships }))
     }
 }

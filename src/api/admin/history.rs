@@ -47,7 +47,8 @@ impl HistoryService for History {
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let TupleLog { tuples, cursor, zookie, raised } =
             self.services.read_log(call, read).await.map_err(to_status)?;
-        let (relationships, cursor) = (tuples.into_iter().map(from_logged).collect(), cursor.unwrap_or_default());
+        let relationships = tuples.into_iter().map(from_logged).collect();
+        let cursor = cursor.unwrap_or_default();
         Ok(respond(
             wire::ReadRelationshipLogResponse { relationships, cursor, zookie: zookie.encode() },
             raised.as_ref(),

@@ -18,7 +18,8 @@ pub(super) async fn keep(
     services: &Services,
     request: Request<wire::KeepSchemaRequest>,
 ) -> Answer<wire::KeepSchemaResponse> {
-    let (call, key) = (call(services, &request).await?, idempotency_key(request.metadata())?);
+    let call = call(services, &request).await?;
+    let key = idempotency_key(request.metadata())?;
     let new = WriteSchema { text: request.into_inner().schema, key };
     note_what(|| summary::schema(&new.text, new.key.as_ref()));
     let ReleasedSchema { version, zookie, replayed } = services.keep_schema(call, new).await.map_err(to_status)?;
@@ -61,7 +62,8 @@ pub(super) async fn start(
     services: &Services,
     request: Request<wire::StartRolloutRequest>,
 ) -> Answer<wire::StartRolloutResponse> {
-    let (call, awaits) = (call(services, &request).await?, awaits(request.metadata())?);
+    let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let request = request.into_inner();
     let by = match request.by() {
         wire::RolloutBy::Subject => RolloutBy::Subject,
@@ -71,7 +73,8 @@ pub(super) async fn start(
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE)));
         }
     };
-    let (version, share) = (to_version(&request.version)?, to_share(request.share)?);
+    let version = to_version(&request.version)?;
+    let share = to_share(request.share)?;
     note_what(|| summary::schema_version(Some(version), Some(share)));
     let zookie = services.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::StartRolloutResponse { zookie: zookie.encode() });
@@ -82,7 +85,8 @@ pub(super) async fn step(
     services: &Services,
     request: Request<wire::StepRolloutRequest>,
 ) -> Answer<wire::StepRolloutResponse> {
-    let (call, awaits) = (call(services, &request).await?, awaits(request.metadata())?);
+    let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let share = to_share(request.into_inner().share)?;
     note_what(|| summary::schema_version(None, Some(share)));
     let (version, zookie) = noted_version(services.step_rollout(call, share).await)?;
@@ -94,7 +98,8 @@ pub(super) async fn finish(
     services: &Services,
     request: Request<wire::FinishRolloutRequest>,
 ) -> Answer<wire::FinishRolloutResponse> {
-    let (call, awaits) = (call(services, &request).await?, awaits(request.metadata())?);
+    let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let (version, zookie) = noted_version(services.finish_rollout(call).await)?;
     let response = Response::new(wire::FinishRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
@@ -104,7 +109,8 @@ pub(super) async fn stop(
     services: &Services,
     request: Request<wire::StopRolloutRequest>,
 ) -> Answer<wire::StopRolloutResponse> {
-    let (call, awaits) = (call(services, &request).await?, awaits(request.metadata())?);
+    let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let (version, zookie) = noted_version(services.stop_rollout(call).await)?;
     let response = Response::new(wire::StopRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)

@@ -93,7 +93,8 @@ impl SchemaVersionService for SchemaHistory {
         let call = call(&self.services, &request).await?;
         let wire::DiffSchemaVersionsRequest { from, to } = request.into_inner();
         let parse = |id: String| id.parse::<SchemaVersionId>().map_err(to_status);
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         let changes = self.services.diff_schema_versions(call, from, to).await.map_err(to_status)?;
         let changes = changes.into_iter().map(|change| from_planned(change, call.language)).collect();
         Ok(Response::new(wire::DiffSchemaVersionsResponse { changes }))
@@ -174,7 +175,8 @@ fn from_plan(plan: SchemaPlan, language: Language) -> wire::PlanSchemaResponse {
 }
 
 fn from_planned(change: SchemaChange, language: Language) -> wire::PlannedChange {
-    let (mut previous_expression, mut expression) = (String::new(), String::new());
+    let mut previous_expression = String::new();
+    let mut expression = String::new();
     if let SchemaChange::PermissionExpressionChanged { previous, current, .. } = &change {
         (previous_expression, expression) = (previous.to_text(language), current.to_text(language));
     }
@@ -226,7 +228,8 @@ mod tests {
             let text = format!("use expiration definition user {{}} definition vault {{ relation keeper: {types} }}");
             spicedb::parse(&text).expect("valid")
         };
-        let (old, new) = (schema("user | user with expiration"), schema("user | user:*"));
+        let old = schema("user | user with expiration");
+        let new = schema("user | user:*");
         let changes = diff(&old, &new).expect("few").into_iter().map(|change| from_planned(change, Language::Spicedb));
         let mut told: Vec<_> = changes.map(|planned| (planned.change.is_some(), planned.subject_type)).collect();
         told.sort();

@@ -147,7 +147,8 @@ fn from_would(would: DecisionChange) -> wire::Would {
 }
 
 fn from_count(DifferenceCount { object_type, permission, would, checks }: DifferenceCount) -> wire::ShadowCount {
-    let (object_type, permission) = (object_type.to_string(), permission.to_string());
+    let object_type = object_type.to_string();
+    let permission = permission.to_string();
     wire::ShadowCount { object_type, permission, would: from_would(would).into(), checks }
 }
 

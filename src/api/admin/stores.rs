@@ -56,7 +56,8 @@ impl StoreService for Stores {
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
         let call = of_cluster(&self.services, &request);
         let wire::CreateStoreRequest { name, language } = request.into_inner();
-        let (name, language) = (to_name(&name).map_err(to_status)?, to_language(&language).map_err(to_status)?);
+        let name = to_name(&name).map_err(to_status)?;
+        let language = to_language(&language).map_err(to_status)?;
         note_what(|| json!({ "name": name.as_str(), "language": language.name() }));
         let created = self.services.create_store(call, name, language).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;

@@ -45,7 +45,8 @@ impl Suspensions {
 #[tonic::async_trait]
 impl SuspensionService for Suspensions {
     async fn suspend(&self, request: Request<wire::SuspendRequest>) -> Result<Response<wire::SuspendResponse>, Status> {
-        let (asked, awaits) = (request.get_ref(), awaits(request.metadata())?);
+        let asked = request.get_ref();
+        let awaits = awaits(request.metadata())?;
         let call = self.call(&request, asked.all_stores).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
@@ -69,7 +70,8 @@ impl SuspensionService for Suspensions {
     }
 
     async fn resume(&self, request: Request<wire::ResumeRequest>) -> Result<Response<wire::ResumeResponse>, Status> {
-        let (asked, awaits) = (request.get_ref(), awaits(request.metadata())?);
+        let asked = request.get_ref();
+        let awaits = awaits(request.metadata())?;
         let call = self.call(&request, asked.all_stores).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;

@@ -67,10 +67,7 @@ impl Recorder {
     /// The kind of the call's line, if the call is to be recorded.
     pub(crate) fn wants(&self, method: &Method) -> Option<Kind> {
         let inner = self.0.as_ref()?;
-        match method.changes() {
-            true => Some(Kind::Change),
-            false => inner.audit_log.takes_this_read().then_some(Kind::Read),
-        }
+        if method.changes() { Some(Kind::Change) } else { inner.audit_log.takes_this_read().then_some(Kind::Read) }
     }
 
     /// Records a refused caller.
@@ -220,7 +217,8 @@ impl OpenRecord {
     async fn end(mut self, ending: CallOutcome) -> Result<(), AuditWriteFailed> {
         self.is_over = true;
         let lines = self.lines(ending);
-        let (audit_log, place) = (Arc::clone(&self.inner.audit_log), self.place.take());
+        let audit_log = Arc::clone(&self.inner.audit_log);
+        let place = self.place.take();
         match self.kind {
             Kind::Change => audit_log.write(place, &lines).await,
             Kind::Read | Kind::Refused => {
@@ -377,7 +375,8 @@ impl<In> Middleware<In> for Recorder {
         let called = request.extensions().get::<CallInfo>();
         let (method, key) = called.map_or((None, None), |called| (called.method, called.key.clone()));
         if let (Some(inner), Some(checks)) = (&self.0, method.and_then(|method| method.checks)) {
-            let (inner, origin) = (Arc::clone(inner), Origin::of(request.extensions(), request.headers()));
+            let inner = Arc::clone(inner);
+            let origin = Origin::of(request.extensions(), request.headers());
             let call = call(request);
             return Box::pin(async move {
                 key.iter().for_each(note_key);
@@ -506,7 +505,8 @@ mod tests {
     #[tokio::test]
     async fn what_was_refused_for_want_of_a_line_has_one_in_the_end() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+        let home = folder.path().join("home");
+        let away = folder.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let recorder = recorder(path.clone());

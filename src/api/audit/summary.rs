@@ -52,13 +52,15 @@ pub(crate) fn write(request: &WriteTuples) -> Value {
         format!("{kind} {}", tuple(changed))
     };
     let value = TruncatedList::of(&request.updates, update).to_value("relationships");
-    let (preconditions, key) = (count(request.preconditions.len()), idempotency(request.key.as_ref()));
+    let preconditions = count(request.preconditions.len());
+    let key = idempotency(request.key.as_ref());
     with(value, &[("preconditions", preconditions), ("idempotency_key", key)])
 }
 
 /// A deletion by filter.
 pub(crate) fn delete(request: &DeleteTuples) -> Value {
-    let (preconditions, key) = (count(request.preconditions.len()), idempotency(request.key.as_ref()));
+    let preconditions = count(request.preconditions.len());
+    let key = idempotency(request.key.as_ref());
     let value = json!({ "delete": filter(&request.filter) });
     with(value, &[("limit", count(request.limit)), ("preconditions", preconditions), ("idempotency_key", key)])
 }
@@ -87,7 +89,8 @@ pub(crate) fn schema(text: &str, key: Option<&IdempotencyKey>) -> Value {
 /// A version of a schema, and the share of requests for it.
 pub(crate) fn schema_version(version: Option<SchemaVersionId>, share: Option<RolloutShare>) -> Value {
     let text = |value: Option<String>| value.map_or(Value::Null, Value::from);
-    let (version, share) = (text(version.map(|it| it.to_string())), text(share.map(|it| it.to_string())));
+    let version = text(version.map(|it| it.to_string()));
+    let share = text(share.map(|it| it.to_string()));
     with(json!({}), &[("schema_version", version), ("share", share)])
 }
 

@@ -127,7 +127,8 @@ mod tests {
 
     /// `sent`, after parsing in pieces of this size.
     fn passed(sent: &[u8], piece: usize) -> Vec<u8> {
-        let (mut frames, mut bytes) = (Frames::default(), sent.to_vec());
+        let mut frames = Frames::default();
+        let mut bytes = sent.to_vec();
         bytes.chunks_mut(piece).for_each(|piece| frames.pass(piece));
         bytes
     }

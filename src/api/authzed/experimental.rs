@@ -43,7 +43,8 @@ pub(crate) struct Experimental {
 
 impl Experimental {
     pub(crate) fn new(services: Arc<Services>) -> Self {
-        let (permissions, schema) = (Permissions::new(Arc::clone(&services)), Schema::new(Arc::clone(&services)));
+        let permissions = Permissions::new(Arc::clone(&services));
+        let schema = Schema::new(Arc::clone(&services));
         Self { services, permissions, schema }
     }
 }
@@ -75,7 +76,7 @@ impl ExperimentalService for Experimental {
     ) -> Result<Response<BulkImportRelationshipsResponse>, Status> {
         let (metadata, extensions, messages) = request.into_parts();
         let messages = messages.map(|message| twin(&message?));
-        Ok(Response::new(twin(&self.permissions.import((&metadata, &extensions), messages).await?)?))
+        Ok(Response::new(twin(&self.permissions.import(&metadata, &extensions, messages).await?)?))
     }
 
     type BulkExportRelationshipsStream = BoxStream<'static, Result<BulkExportRelationshipsResponse, Status>>;

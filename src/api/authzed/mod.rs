@@ -56,7 +56,9 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
     let end = stream_deadline.unwrap_or_else(|| Instant::now() + LONGEST_STREAM);
     // Finding the store is the first step.
     let deadline = end.min(Instant::now() + services.request_timeout());
-    let (store, language, staleness) = (StoreId::DEFAULT, Language::Spicedb, staleness(metadata));
+    let store = StoreId::DEFAULT;
+    let language = Language::Spicedb;
+    let staleness = staleness(metadata);
     let call = Call { store, language, deadline, stream_deadline, staleness, version: None, past: Past::default() };
     let call = StoreSelector::of(metadata, extensions).reach(services, call).await?;
     Ok(Call { deadline: end, ..call })

@@ -50,7 +50,8 @@ impl Permissions {
     /// Runs an import, for both names of its messages.
     pub(super) async fn import(
         &self,
-        (metadata, extensions): (&MetadataMap, &Extensions),
+        metadata: &MetadataMap,
+        extensions: &Extensions,
         messages: impl Stream<Item = Result<ImportBulkRelationshipsRequest, Status>> + Send,
     ) -> Result<ImportBulkRelationshipsResponse, Status> {
         refuse_key(metadata)?;
@@ -87,7 +88,8 @@ impl PermissionsService for Permissions {
         note_what(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let answer = self.services.read_tuples(call, read).await.map_err(to_status)?;
-        let (zookie, rows) = (answer.zookie, answer.pages);
+        let zookie = answer.zookie;
+        let rows = answer.pages;
         Ok(respond(one_by_one(rows, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
     }
 
@@ -97,7 +99,8 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<WriteRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
-        let (key, awaits) = (idempotency_key(request.metadata())?, awaits(request.metadata())?);
+        let key = idempotency_key(request.metadata())?;
+        let awaits = awaits(request.metadata())?;
         let write = convert::to_write(call.language, request.into_inner(), key).map_err(to_status)?;
         note_what(|| summary::write(&write));
         binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
@@ -113,14 +116,16 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<DeleteRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
-        let (key, awaits) = (idempotency_key(request.metadata())?, awaits(request.metadata())?);
+        let key = idempotency_key(request.metadata())?;
+        let awaits = awaits(request.metadata())?;
         let delete = convert::to_delete(call.language, request.into_inner(), key).map_err(to_status)?;
         note_what(|| summary::delete(&delete));
         binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
         binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
         let deleted = self.services.delete_tuples(call, delete).await.map_err(to_status)?;
         note_answer(|| json!({ "deleted": deleted.count, "partial": deleted.partial }));
-        let (zookie, replayed) = (deleted.zookie, deleted.replayed);
+        let zookie = deleted.zookie;
+        let replayed = deleted.replayed;
         let response = answer(convert::from_delete(deleted), replayed);
         Ok(awaits.answer(&self.services, call, zookie, response).await)
     }
@@ -136,7 +141,9 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let request = request.into_inner();
         let explain = Explain::from(request.with_tracing || asked_by_header);
-        let (resource, subject, context) = (request.resource, request.subject, request.context.as_ref());
+        let resource = request.resource;
+        let subject = request.subject;
+        let context = request.context.as_ref();
         let question =
             to_check_item(call.language, resource, &request.permission, subject, context).map_err(to_status)?;
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
@@ -180,7 +187,8 @@ impl PermissionsService for Permissions {
         note_what(|| summary::with_contextual(summary::resources(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource_type).map_err(to_status)?;
         let answer = self.services.lookup_resources(call, lookup).await.map_err(to_status)?;
-        let (zookie, found) = (answer.zookie.encode(), answer.batches);
+        let zookie = answer.zookie.encode();
+        let found = answer.batches;
         let results = one_by_one(found, move |found| convert::from_lookup_resources(&zookie, found));
         Ok(respond(results, answer.raised.as_ref()))
     }
@@ -198,7 +206,8 @@ impl PermissionsService for Permissions {
         note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource.object_type).map_err(to_status)?;
         let answer = self.services.lookup_subjects(call, lookup).await.map_err(to_status)?;
-        let (zookie, found) = (answer.zookie.encode(), answer.batches);
+        let zookie = answer.zookie.encode();
+        let found = answer.batches;
         let results = one_by_one(found, move |found| convert::from_lookup_subjects(&zookie, found));
         Ok(respond(results, answer.raised.as_ref()))
     }
@@ -208,7 +217,7 @@ impl PermissionsService for Permissions {
         request: Request<Streaming<ImportBulkRelationshipsRequest>>,
     ) -> Result<Response<ImportBulkRelationshipsResponse>, Status> {
         let (metadata, extensions, messages) = request.into_parts();
-        Ok(Response::new(self.import((&metadata, &extensions), messages).await?))
+        Ok(Response::new(self.import(&metadata, &extensions, messages).await?))
     }
 
     type ExportBulkRelationshipsStream = BoxStream<'static, Result<ExportBulkRelationshipsResponse, Status>>;

@@ -99,7 +99,8 @@ impl SchemaService for Schema {
         request: Request<WriteSchemaRequest>,
     ) -> Result<Response<WriteSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let (key, awaits) = (idempotency_key(request.metadata())?, awaits(request.metadata())?);
+        let key = idempotency_key(request.metadata())?;
+        let awaits = awaits(request.metadata())?;
         let new = WriteSchema { text: request.into_inner().schema, key };
         note_what(|| summary::schema(&new.text, new.key.as_ref()));
         let (written, model) = self.services.write_schema_or_model(call, new).await.map_err(to_status)?;

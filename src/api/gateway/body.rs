@@ -164,7 +164,9 @@ impl PartialBody {
 
     /// The first received message, if it is complete.
     async fn take(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
-        let (message, share, ended) = (kind.clone(), self.memory.share(), self.ended);
+        let message = kind.clone();
+        let share = self.memory.share();
+        let ended = self.ended;
         let mut received = mem::take(&mut self.received);
         let work = move || first(message, &mut received, ended, share).map(|found| (found, received));
         let (found, received) = off_the_network(self.longest, work).await?;

@@ -184,7 +184,8 @@ async fn stream(answer: Result<ResponseMessages, Status>) -> Response<Body> {
         }
         Ok((answer, None)) => respond(StatusCode::OK, answer.headers, Body::empty()),
         Err(status) => {
-            let (code, headers) = (json::http_code(status.code()), answer_headers(status.metadata()));
+            let code = json::http_code(status.code());
+            let headers = answer_headers(status.metadata());
             respond(code, headers, Body::from(error_line(&status)))
         }
     }

@@ -143,7 +143,8 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         let Self { shape, depth, found } = self;
-        let (mut numbers, mut names) = (HashSet::new(), HashSet::new());
+        let mut numbers = HashSet::new();
+        let mut names = HashSet::new();
         if shape.is_message() {
             found.take(MESSAGE_BYTES)?;
         }

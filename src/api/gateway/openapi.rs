@@ -37,7 +37,8 @@ fn operation(method: &GatewayCall) -> Value {
     if descriptor.is_client_streaming() {
         notes.push("The body is a sequence of these objects.".to_owned());
     }
-    let (mut answer, mut refusal) = (reference(&descriptor.output()), status());
+    let mut answer = reference(&descriptor.output());
+    let mut refusal = status();
     if descriptor.is_server_streaming() {
         notes.push("The answer is a sequence of these objects, one per line. An error comes last.".to_owned());
         answer = json!({ "type": "object", "properties": { "result": answer, "error": status() } });

@@ -118,7 +118,8 @@ pub(super) fn from_change(Change { tuple, deleted, at }: Change) -> wire::TupleC
 
 /// Converts a user in the result of a list.
 pub(super) fn from_user(SubjectRef { object, relation }: SubjectRef) -> wire::User {
-    let (r#type, id) = (object.object_type.to_string(), object.object_id.to_string());
+    let r#type = object.object_type.to_string();
+    let id = object.object_id.to_string();
     let user = match relation {
         Some(relation) => wire::user::User::Userset(wire::UsersetUser { r#type, id, relation: relation.to_string() }),
         None if object.object_id.is_wildcard() => wire::user::User::Wildcard(wire::TypedWildcard { r#type }),

@@ -175,7 +175,8 @@ mod tests {
         assert_eq!(schema.definitions.len(), 2);
 
         let id = ModelUlid::parse("01G5JAVJ41T49E9TT3SKVS7X1J").expect("an id");
-        let (revision, language) = (Revision::new(7), Language::Openfga);
+        let revision = Revision::new(7);
+        let language = Language::Openfga;
         let schema = |text: &str| StoredSchema { revision, written_at: revision, language, text: text.into() };
         let stored = |text: &str| StoredModel { id, schema: schema(text) };
         let model = from_stored(&stored(&text)).expect("it was one");

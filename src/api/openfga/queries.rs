@@ -66,7 +66,8 @@ pub(super) async fn check(
     let (call, message) = reach(services, request).await?;
     let CheckRequestTupleKey { user, relation, object } = message.tuple_key.unwrap_or_default();
     let question = to_question(&object, &relation, &user)?;
-    let (tuples, context) = (message.contextual_tuples, message.context.as_ref());
+    let tuples = message.contextual_tuples;
+    let context = message.context.as_ref();
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
     note_what(|| json!({ "check": question.to_string() }));
     binding.require(&question.resource.object_type).map_err(from_error)?;
@@ -84,7 +85,9 @@ pub(super) async fn batch_check(
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
     judge_ids(&checks)?;
     let model = model(&authorization_model_id)?;
-    let (mut results, mut ids, mut questions) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut results = BTreeMap::new();
+    let mut ids = Vec::new();
+    let mut questions = Vec::new();
     for item in checks {
         let id = item.correlation_id.clone();
         // An error in one question does not affect the others.
@@ -170,7 +173,8 @@ pub(super) async fn expand(
     }
     let object = names::object(&key.object).map_err(|error| invalid(error.to_string()))?;
     let relation = names::relation(&key.relation).map_err(|error| invalid(error.to_string()))?;
-    let (model_id, tuples) = (&message.authorization_model_id, message.contextual_tuples);
+    let model_id = &message.authorization_model_id;
+    let tuples = message.contextual_tuples;
     let terms = terms(consistency, model_id, tuples, None)?;
     note_what(|| json!({ "expand": format!("{object}#{relation}") }));
     // The tree has one level: it shows relationships of this object alone.
@@ -197,7 +201,8 @@ async fn find_objects(
         permission: RelationName::kept(&message.relation).map_err(of)?,
         subject,
     };
-    let (tuples, context) = (message.contextual_tuples, message.context.as_ref());
+    let tuples = message.contextual_tuples;
+    let context = message.context.as_ref();
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
     note_what(|| summary::resources(&question));
     binding.require(&question.resource_type).map_err(from_error)?;
@@ -238,7 +243,8 @@ pub(super) async fn list_objects(
     };
     let (ModelAnswer { value, model, zookie }, of) =
         find_objects(services, call, &binding, consistency, message).await?;
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     let mut found = std::pin::pin!(objects(value, of));
     while let Some(object) = found.try_next().await? {
         bytes += object.len();
@@ -269,7 +275,8 @@ pub(super) async fn list_users(
     let binding = binding(&request);
     let (call, message) = reach(services, request).await?;
     let of = |error: quorate_core::model::NameError| invalid(error.to_string());
-    let (object, filter) = (message.object.unwrap_or_default(), message.user_filters.into_iter().next());
+    let object = message.object.unwrap_or_default();
+    let filter = message.user_filters.into_iter().next();
     let filter = filter.unwrap_or_default();
     let relation = Some(filter.relation).filter(|relation| !relation.is_empty());
     let question = SubjectQuestion {

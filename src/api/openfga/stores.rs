@@ -90,7 +90,8 @@ pub(super) async fn write_model(
     services: &Arc<Services>,
     request: Request<WriteAuthorizationModelRequest>,
 ) -> Result<Response<WriteAuthorizationModelResponse>, Status> {
-    let (id, key) = (new_id(request.metadata(), ModelUlid::parse)?, headers::idempotency_key(request.metadata())?);
+    let id = new_id(request.metadata(), ModelUlid::parse)?;
+    let key = headers::idempotency_key(request.metadata())?;
     let (call, message) = reach(services, request).await?;
     let text = models::to_text(message)?;
     note_what(|| summary::schema(&text, key.as_ref()));

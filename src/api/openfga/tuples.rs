@@ -78,7 +78,8 @@ fn check_times(Write { writes, times, .. }: &Write) -> Result<(), Status> {
 
 fn to_write(message: WriteRequest) -> Result<Write, Status> {
     let WriteRequest { store_id: _, writes, deletes, authorization_model_id } = message;
-    let (writes, deletes) = (writes.unwrap_or_default(), deletes.unwrap_or_default());
+    let writes = writes.unwrap_or_default();
+    let deletes = deletes.unwrap_or_default();
     let ignore_existing = ignores("on_duplicate", &writes.on_duplicate)?;
     let ignore_missing = ignores("on_missing", &deletes.on_missing)?;
     let model = model(&authorization_model_id)?;

@@ -250,7 +250,8 @@ macro_rules! well_formed {
             const NAME: &'static str = stringify!($message);
 
             fn judge(&self, fields: &$crate::openfga::validation::FieldValidator<Self>) {
-                let ($it, $fields) = (self, fields);
+                let $it = self;
+let $fields = fields;
                 $judge
             }
         })*

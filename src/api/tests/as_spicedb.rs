@@ -79,7 +79,8 @@ async fn a_caveat_without_a_context_is_read_with_an_empty_one() {
 async fn a_partial_deletion_goes_on_with_its_cursor() {
     let (server, mut client) = with_conditions().await;
     let filter = |relation: &str| {
-        let (resource_type, optional_relation) = ("ledger".to_owned(), relation.to_owned());
+        let resource_type = "ledger".to_owned();
+        let optional_relation = relation.to_owned();
         Some(wire::RelationshipFilter { resource_type, optional_relation, ..Default::default() })
     };
     for user in ["user:a", "user:b"] {

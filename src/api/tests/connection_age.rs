@@ -34,7 +34,8 @@ async fn clients_connect_again_without_a_lost_call_and_watches_go_on() {
     let mut watch = watches.watch(wire::WatchRequest::default()).await.expect("valid").into_inner();
     let client = PermissionsServiceClient::with_interceptor(channel, WithKey(Some(KEY)));
     let ask = |number: usize| {
-        let (mut client, connected) = (client.clone(), Arc::clone(&connected));
+        let mut client = client.clone();
+        let connected = Arc::clone(&connected);
         async move {
             let mut calls = 0;
             while connected.load(Ordering::Relaxed) < CONNECTIONS {

@@ -37,7 +37,8 @@ fn decode(input: Input) -> io::Result<Input> {
 
 /// Calls `visit` with each line that is not empty. After an error, the lines before it have been visited.
 pub(super) fn read(input: impl Read + 'static, mut visit: impl FnMut(&str)) -> io::Result<()> {
-    let (mut input, mut line) = (decode(Box::new(BufReader::with_capacity(1 << 16, input)))?, Vec::new());
+    let mut input = decode(Box::new(BufReader::with_capacity(1 << 16, input)))?;
+    let mut line = Vec::new();
     while input.by_ref().take(LINE_BYTES).read_until(b'\n', &mut line)? > 0 {
         for text in String::from_utf8_lossy(&line).split('\r') {
             let text = text.trim_start_matches(['\u{feff}', '\0']).trim();

@@ -152,7 +152,8 @@ impl Query {
             let object = wanted.and_then(|wanted| wanted.split('#').next());
             object.and_then(|object| object.split_once(':')).map_or((object, None), |(of, id)| (Some(of), Some(id)))
         }
-        let (resource, subject) = (object(self.resource.as_deref()), object(self.subject.as_deref()));
+        let resource = object(self.resource.as_deref());
+        let subject = object(self.subject.as_deref());
         self.decision.is_none()
             && fits(&filter["resource_type"], resource.0)
             && fits(&filter["resource_id"], resource.1)
@@ -164,8 +165,10 @@ impl Query {
 
     /// The facts of a line that are wanted. A line that is about something else has one.
     pub(super) fn facts(&self, line: &Value) -> Vec<Fact> {
-        let (what, answer) = (&line["what"], line["answer"].as_str());
-        let (mut facts, mut seen) = (Vec::new(), 0);
+        let what = &line["what"];
+        let answer = line["answer"].as_str();
+        let mut facts = Vec::new();
+        let mut seen = 0;
         let mut add = |is_wanted: bool, text: String, answer: Option<&str>| {
             seen += 1;
             facts.extend(is_wanted.then(|| Fact { text, answer: answer.map(str::to_owned) }));

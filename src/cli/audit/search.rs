@@ -62,7 +62,8 @@ struct Findings {
 impl Findings {
     /// Looks at a line; `None` if it is not one of an audit log.
     fn look(&mut self, args: &SearchArgs, text: &str) -> Option<()> {
-        let (head, query) = (serde_json::from_str::<Head<'_>>(text).ok()?, &args.query);
+        let head = serde_json::from_str::<Head<'_>>(text).ok()?;
+        let query = &args.query;
         let time: Timestamp = head.time.parse().ok()?;
         if !query.covers(time) || (head.kind != "gap" && !query.may_match(text)) {
             return Some(());
@@ -105,7 +106,8 @@ impl Findings {
 
 /// Whether a line omits something that it should list. That of denials omits the allowed checks on purpose.
 fn is_cut(line: &Value) -> bool {
-    let (what, answer) = (&line["what"], &line["answer"]);
+    let what = &line["what"];
+    let answer = &line["answer"];
     match (answer["denied"].as_u64(), answer["decisions"].as_array()) {
         (Some(denied), Some(listed)) => denied > listed.len() as u64,
         (None, _) | (_, None) => what.is_string() || !what["left_out"].is_null(),

@@ -137,7 +137,8 @@ async fn fetch(
 ) -> Result<(), Failure> {
     fetched.wanted = wanted.len();
     let bar = progress(Some(wanted.iter().map(|file| file.bytes).sum()));
-    let (mut chunk, mut at) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut at = 0;
     for file in wanted {
         let mut object = repository.receive((*file).clone())?;
         while object.left() > 0 {
@@ -188,12 +189,12 @@ fn report(connection: &ConnectionArgs, manifest: &Manifest, fetched: &BackupProg
     print_line(format_args!(
         "backed up cluster {lineage:016x} at index {revision}, from node {}: {}",
         manifest.node_id,
-        amounts((manifest.files.len(), manifest.bytes()), (fetched.files, fetched.bytes)),
+        amounts(manifest.files.len(), manifest.bytes(), fetched.files, fetched.bytes),
     ))
 }
 
 /// Formats the size of the backup, and how much of it was new to the folder.
-fn amounts((files, bytes): (usize, u64), (new_files, new_bytes): (usize, u64)) -> String {
+fn amounts(files: usize, bytes: u64, new_files: usize, new_bytes: u64) -> String {
     let all = format!("{files} files ({})", DecimalBytes(bytes));
     match new_files {
         0 => format!("{all}, none new"),
@@ -217,8 +218,8 @@ mod tests {
 
     #[test]
     fn amounts_are_told_once() {
-        assert_eq!(amounts((13, 820_000), (13, 820_000)), "13 files (820.00 kB), all new");
-        assert_eq!(amounts((13, 820_000), (2, 999)), "13 files (820.00 kB), 2 new (999 B)");
-        assert_eq!(amounts((13, 820_000), (0, 0)), "13 files (820.00 kB), none new");
+        assert_eq!(amounts(13, 820_000, 13, 820_000), "13 files (820.00 kB), all new");
+        assert_eq!(amounts(13, 820_000, 2, 999), "13 files (820.00 kB), 2 new (999 B)");
+        assert_eq!(amounts(13, 820_000, 0, 0), "13 files (820.00 kB), none new");
     }
 }

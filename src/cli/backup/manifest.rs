@@ -59,7 +59,8 @@ impl Manifest {
 
     /// The zookie of the state in the backup.
     pub(in crate::cli) fn zookie(&self) -> String {
-        let (lineage, revision) = (self.backed_up.lineage, self.backed_up.revision);
+        let lineage = self.backed_up.lineage;
+        let revision = self.backed_up.revision;
         Zookie { lineage, shard: 0, revision, store: StoreId::DEFAULT }.encode()
     }
 

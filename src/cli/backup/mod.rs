@@ -181,10 +181,13 @@ mod tests {
             repository.keep(object, &entry.blake3).unwrap();
             entry
         };
-        let (old, shared, new) = (file("old"), file("shared"), file("new"));
+        let old = file("old");
+        let shared = file("shared");
+        let new = file("new");
         for (index, files) in [(5, vec![old.clone(), shared.clone()]), (6, vec![shared.clone(), new.clone()])] {
             let backed_up = BackupInfo { lineage: 7, revision: Revision::new(index), term: 1, chain: [0; 32] };
-            let (oldest, version) = (Revision::new(1), "0".to_owned());
+            let oldest = Revision::new(1);
+            let version = "0".to_owned();
             repository.add(&Manifest { backed_up, node_id: 1, oldest, version, created_ms: 0, files }).unwrap();
         }
         drop(repository);

@@ -76,7 +76,9 @@ pub(super) fn read_checked(
         io::ErrorKind::NotFound => Failure::new(format!("{} is missing", path.display())).hint(DAMAGED_HINT),
         _ => failed("read", path)(error),
     })?;
-    let (mut hash, mut bytes, mut piece) = (blake3::Hasher::new(), 0, vec![0; PIECE_BYTES]);
+    let mut hash = blake3::Hasher::new();
+    let mut bytes = 0;
+    let mut piece = vec![0; PIECE_BYTES];
     loop {
         let read = file.read(&mut piece).map_err(failed("read", path))?;
         if read == 0 {

@@ -250,7 +250,8 @@ impl Repository {
         if !file.name.ends_with(".sst") {
             return self.copy(file, into);
         }
-        let (object, path) = (self.object(&file.blake3), into.join(&file.name));
+        let object = self.object(&file.blake3);
+        let path = into.join(&file.name);
         let object = object.canonicalize().map_err(failed("find", &object))?;
         std::os::unix::fs::symlink(object, &path).map_err(failed("create", &path))
     }
@@ -358,7 +359,8 @@ mod tests {
     fn a_manifest_under_the_name_of_another_is_damaged() {
         let home = tempfile::tempdir().unwrap();
         let repository = Repository::open_or_create(&home.path().join("backups")).unwrap();
-        let (one, other) = (manifest(5, Vec::new()), manifest(6, Vec::new()));
+        let one = manifest(5, Vec::new());
+        let other = manifest(6, Vec::new());
         repository.add(&one).unwrap();
         assert_eq!(repository.manifest(&one.name()).unwrap(), one);
         let path = |of: &Manifest| repository.path.join(BACKUPS).join(of.name() + ENDING);

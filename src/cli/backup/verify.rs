@@ -41,7 +41,8 @@ pub(super) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
         Some(at) => vec![repository.pick(Some(at))?],
         None => repository.manifests()?,
     };
-    let (mut output, mut known) = (Output::new(), BTreeSet::new());
+    let mut output = Output::new();
+    let mut known = BTreeSet::new();
     for manifest in &manifests {
         let inspection = verify(&repository, manifest, &mut known).map_err(|error| error.at(manifest.name()))?;
         let Inspection { revision, relationships, versions, schemas, .. } = inspection;

@@ -28,7 +28,8 @@ pub(super) async fn take_turns(
     mut end: impl AsyncFnMut(bool) -> Result<(), Failure>,
 ) -> Result<Vec<LoadResult>, Failure> {
     let stage = LoadSetup { seconds: stage.seconds * 2 / ROUNDS, ..stage.clone() };
-    let (mut levels, mut measured) = (Levels::new(args), Vec::new());
+    let mut levels = Levels::new(args);
+    let mut measured = Vec::new();
     while let Some(load) = levels.next(measured.last()) {
         let mut halves = [None, None];
         for turn in 0..ROUNDS {

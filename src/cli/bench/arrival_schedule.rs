@@ -85,7 +85,8 @@ impl ArrivalSchedule {
 
     /// When those ought to have begun that nobody began, at the end.
     pub(super) fn missed(&self) -> impl Iterator<Item = Instant> {
-        let (taken, released) = (self.taken.load(Ordering::Relaxed), self.released.load(Ordering::Relaxed));
+        let taken = self.taken.load(Ordering::Relaxed);
+        let released = self.released.load(Ordering::Relaxed);
         let rate = self.rate.unwrap_or(1.0);
         (taken..released).map(move |number| self.beginning(number, rate))
     }

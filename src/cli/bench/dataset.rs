@@ -108,7 +108,8 @@ impl Algebra {
         let orgs = self.orgs;
         let members = (0..orgs).map(|org| edge("org", format!("s{org}"), "member", "user", format!("so{org}"), ""));
         members.chain((0..self.documents).flat_map(move |at| {
-            let (id, org) = (|| format!("s{at}"), at % orgs);
+            let id = || format!("s{at}");
+            let org = at % orgs;
             [
                 edge("doc", id(), "org", "org", format!("s{org}"), ""),
                 edge("doc", id(), "editor", "user", format!("so{org}"), ""),
@@ -188,7 +189,8 @@ impl Chains {
 
     /// What link `level` leads to: the next one, or from the last the user.
     fn hold(&self, chain: u64, level: u64) -> Relationship {
-        let (from, is_last) = (self.id(chain, level), level + 1 == DEEPEST);
+        let from = self.id(chain, level);
+        let is_last = level + 1 == DEEPEST;
         let next = || self.id(chain, level + 1);
         match (self.link, is_last) {
             (Link::Groups, false) => edge("group", from, "member", "group", next(), "member"),
@@ -200,7 +202,8 @@ impl Chains {
 
     /// The document that is `depth` links away from the user.
     fn hang(&self, chain: u64, depth: u64) -> Relationship {
-        let (document, to) = (self.id(chain, depth), self.id(chain, DEEPEST - depth));
+        let document = self.id(chain, depth);
+        let to = self.id(chain, DEEPEST - depth);
         match self.link {
             Link::Groups => edge("doc", document, "viewer", "group", to, "member"),
             Link::Parents => edge("doc", document, "parent", "folder", to, ""),
@@ -346,7 +349,8 @@ impl Flat {
 
     pub(super) fn relationships(self) -> impl Iterator<Item = Relationship> + Send {
         (0..self.size()).map(move |at| {
-            let (document, viewer) = (at / VIEWERS, at % VIEWERS);
+            let document = at / VIEWERS;
+            let viewer = at % VIEWERS;
             edge("doc", Self::name(document), "viewer", "user", self.user(document, viewer, 0), "")
         })
     }
@@ -472,7 +476,8 @@ impl List {
         let group = |user_or_document: String, level: u64| format!("{user_or_document}-{level}");
         let nested = move |of: String| {
             (1..GROUPS).map(move |level| {
-                let (inner, outer) = (group(of.clone(), level), group(of.clone(), level - 1));
+                let inner = group(of.clone(), level);
+                let outer = group(of.clone(), level - 1);
                 edge("group", outer, "member", "group", inner, "member")
             })
         };
@@ -618,7 +623,8 @@ mod tests {
         };
         let subject = edge.subject.clone().unwrap_or_default();
         let of = if subject.optional_relation.is_empty() { "" } else { "#" };
-        let (resource, user) = (object(edge.resource.as_ref()), object(subject.object.as_ref()));
+        let resource = object(edge.resource.as_ref());
+        let user = object(subject.object.as_ref());
         format!("{resource}#{}@{user}{of}{}", edge.relation, subject.optional_relation)
     }
 
@@ -642,7 +648,8 @@ mod tests {
         fn new(dataset: &Dataset) -> Self {
             let mut edges: HashMap<String, Vec<(String, String)>> = HashMap::new();
             for edge in dataset.relationships() {
-                let (resource, subject) = (edge.resource.unwrap(), edge.subject.unwrap());
+                let resource = edge.resource.unwrap();
+                let subject = edge.subject.unwrap();
                 let object = subject.object.unwrap();
                 let left = format!("{}:{}#{}", resource.object_type, resource.object_id, edge.relation);
                 let right = format!("{}:{}", object.object_type, object.object_id);

@@ -56,7 +56,8 @@ impl SimulatedPoints {
         let mut points = Self { tasks: JoinSet::new(), end: CancellationToken::new() };
         let (ready, mut are_ready) = mpsc::channel(MAX_CONNECTING);
         for number in 0..count {
-            let (node, stamp) = (nodes[number % nodes.len()].clone(), stamp.clone());
+            let node = nodes[number % nodes.len()].clone();
+            let stamp = stamp.clone();
             let player = SimulatedPoint { node, stamp, held, end: points.end.clone(), ready: ready.clone() };
             points.tasks.spawn(player.play());
             if number + 1 >= MAX_CONNECTING {
@@ -113,7 +114,9 @@ impl SimulatedPoint {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..RegisterPoint::default()
         };
-        let (mut index, mut number, mut is_registered) = (0, 0, false);
+        let mut index = 0;
+        let mut number = 0;
+        let mut is_registered = false;
         let mut renewals = interval(RENEWALS);
         loop {
             let message = tokio::select! {

@@ -99,7 +99,8 @@ impl LoadSetup {
             if used.is_err() {
                 pace.stop();
             }
-            let (mut measurements, mut written) = (Measurements::new(), Vec::new());
+            let mut measurements = Measurements::new();
+            let mut written = Vec::new();
             for worker in workers {
                 let (part, questions) = worker.join().expect("a worker does not panic")?;
                 measurements.merge(part);
@@ -133,9 +134,11 @@ impl LoadSetup {
             }
         };
         sleep_until(span.from);
-        let (servers, own) = (ProcessUsage::of(&self.pids)?, ProcessUsage::own()?);
+        let servers = ProcessUsage::of(&self.pids)?;
+        let own = ProcessUsage::own()?;
         sleep_until(span.until);
-        let (later, own_later) = (ProcessUsage::of(&self.pids)?, ProcessUsage::own()?);
+        let later = ProcessUsage::of(&self.pids)?;
+        let own_later = ProcessUsage::own()?;
         let used = ProcessUsage { processor: later.processor.saturating_sub(servers.processor), ..later };
         Ok(((!self.pids.is_empty()).then_some(used), own_later.processor.saturating_sub(own.processor)))
     }

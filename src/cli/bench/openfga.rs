@@ -60,7 +60,8 @@ pub(super) async fn prepare_copy(
     lane: &NodeConnection,
     wanted: &WorkloadSpec<'_>,
 ) -> Result<PreparedWorkload, Failure> {
-    let (freshness, zookie) = (freshness(wanted.lag)?, Requirement::MinimizeLatency(true));
+    let freshness = freshness(wanted.lag)?;
+    let zookie = Requirement::MinimizeLatency(true);
     let prepared = |operations| PreparedWorkload { operations, by: WriteMethod::Write, zookie, loaded: None };
     if wanted.workload == Workload::Empty {
         return Ok(prepared(Arc::from([empty()])));

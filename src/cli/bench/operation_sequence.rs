@@ -264,7 +264,8 @@ mod tests {
     fn own_writes_are_expected_with_their_zookie_and_not_after_a_failure() {
         let start = Requirement::AtLeastAsFresh(ZedToken { token: "start".to_owned() });
         let mut own = ReadYourWrites::new("r-0".to_owned(), 0.5, start, StdRng::seed_from_u64(1));
-        let (mut checks, mut writes) = (0, 0);
+        let mut checks = 0;
+        let mut writes = 0;
         for turn in 0..1000 {
             let operation = own.next();
             if operation.call == Call::Check {

@@ -26,7 +26,8 @@ struct Axis {
 
 impl Axis {
     fn over(values: impl Iterator<Item = f64>, at: (f64, f64)) -> Self {
-        let (mut least, mut most) = (f64::MAX, f64::MIN);
+        let mut least = f64::MAX;
+        let mut most = f64::MIN;
         for value in values {
             (least, most) = (least.min(value.max(1.0)), most.max(value.max(1.0)));
         }
@@ -74,14 +75,16 @@ fn drawing(levels: &[LoadResult]) -> String {
 }
 
 fn grid(svg: &mut String, loads: &Axis, times: &Axis) {
-    let (right, base) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
+    let right = WIDTH - RIGHT;
+    let base = HEIGHT - BOTTOM;
     for tick in loads.ticks() {
         let x = loads.place(tick);
         let _ = writeln!(svg, "<path d=\"M{x:.1} {TOP}V{base}\" stroke=\"#ddd\"/>");
         let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{tick}</text>", base + 18.0);
     }
     for tick in times.ticks() {
-        let (y, label) = (times.place(tick), time(Duration::from_micros(tick as u64)));
+        let y = times.place(tick);
+        let label = time(Duration::from_micros(tick as u64));
         let _ = writeln!(svg, "<path d=\"M{LEFT} {y:.1}H{right}\" stroke=\"#ddd\"/>");
         let _ = writeln!(svg, "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>", LEFT - 6.0, y + 4.0);
     }

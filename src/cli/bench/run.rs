@@ -21,7 +21,8 @@ use crate::wire::quorate::v1::HeldState;
 pub(in crate::cli) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
     let dataset = Dataset::new(args.tuples.max(MIN_RELATIONSHIPS), args.seed);
     let (ways, authorization) = args.connection.ways()?;
-    let (store, timeout) = (args.connection.store_metadata(), args.connection.timeout_or(DEFAULT_TIMEOUT));
+    let store = args.connection.store_metadata();
+    let timeout = args.connection.timeout_or(DEFAULT_TIMEOUT);
     let stamp = RequestMetadata::new(authorization, store, timeout);
     let target = Target::new(&args, &ways, &stamp)?;
     let wanted = WorkloadSpec {

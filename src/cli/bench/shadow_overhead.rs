@@ -67,8 +67,10 @@ pub(super) async fn measure(
     stage: &LoadSetup,
     prepared: &PreparedWorkload,
 ) -> Result<(Vec<LoadResult>, ComparisonSummary), Failure> {
-    let (any, each) = (args.connection.open(DEFAULT_TIMEOUT)?, args.connection.open_each(DEFAULT_TIMEOUT)?);
-    let (shadow, tried) = (Shadow { any, each }, Mutex::new(ShadowTotals::default()));
+    let any = args.connection.open(DEFAULT_TIMEOUT)?;
+    let each = args.connection.open_each(DEFAULT_TIMEOUT)?;
+    let shadow = Shadow { any, each };
+    let tried = Mutex::new(ShadowTotals::default());
     let begin =
         async |with: bool| -> Result<(), Failure> { if with { shadow.start().await } else { shadow.stop().await } };
     let end = async |with: bool| -> Result<(), Failure> {
@@ -81,7 +83,8 @@ pub(super) async fn measure(
     let measured = take_turns(args, stage, [prepared; 2], begin, end).await;
     // Whatever became of it, the cluster is left without one.
     shadow.stop().await?;
-    let (measured, tried) = (measured?, tried.into_inner());
+    let measured = measured?;
+    let tried = tried.into_inner();
     let compared = ComparisonSummary { name: "shadow", json: tried.json(&measured), lines: tried.lines(&measured) };
     Ok((measured, compared))
 }

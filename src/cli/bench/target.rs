@@ -29,7 +29,8 @@ pub(super) enum Target {
 
 impl Target {
     pub(super) fn new(args: &BenchArgs, ways: &[Endpoint], stamp: &RequestMetadata) -> Result<Self, Failure> {
-        let (connection, lane) = (&args.connection, || Box::new(NodeConnection::new(&ways[0], stamp.clone())));
+        let connection = &args.connection;
+        let lane = || Box::new(NodeConnection::new(&ways[0], stamp.clone()));
         if args.etcd {
             return Ok(Self::Etcd { lane: lane() });
         }
@@ -155,7 +156,8 @@ pub(super) struct PreparedWorkload {
 impl PreparedWorkload {
     /// What each client does.
     pub(super) fn scripts(&self, args: &BenchArgs, load: LoadLevel, run: &str) -> Vec<OperationSequence> {
-        let (clients, items) = (load.clients(), args.what.items(args.workload));
+        let clients = load.clients();
+        let items = args.what.items(args.workload);
         let share = args.what.write_share();
         let script = |client: usize| {
             let name = format!("{run}-{client}");

@@ -70,7 +70,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
     // The call's own time limit ends with the first answer, but the stream continues. A node may have to fetch a large
     // snapshot first.
     let until = Instant::now() + connection.timeout_or(NO_TIME_LIMIT);
-    let (mut waits, mut told) = ("no progress was reported".to_owned(), Instant::now());
+    let mut waits = "no progress was reported".to_owned();
+    let mut told = Instant::now();
     loop {
         let message = arriving(async { stream.message().await.map_err(CallError::in_stream) });
         let next = tokio::time::timeout_at(until.into(), message).await;
@@ -111,8 +112,10 @@ fn waits_for(step: &JoinProgress) -> String {
     let waits = format!("node {} waits for {from}", step.node_id);
     match (step.snapshot_bytes, step.snapshot_total_bytes) {
         (Some(bytes), Some(total)) if bytes < total => {
-            let (bytes, total) = (HumanBytes(bytes), HumanBytes(total));
-            let (node, from) = (step.node_id, step.snapshot_from);
+            let bytes = HumanBytes(bytes);
+            let total = HumanBytes(total);
+            let node = step.node_id;
+            let from = step.snapshot_from;
             format!("node {node} waits for a snapshot from node {from}: {bytes} of {total} received")
         }
         (Some(_), Some(total)) => {

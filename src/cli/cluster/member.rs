@@ -55,21 +55,24 @@ pub(super) fn parse_node_id(text: &str) -> Result<u64, String> {
 }
 
 pub(super) async fn promote(connection: &ConnectionArgs, args: MemberArgs) -> Result<Exit, Failure> {
-    let (cluster, node_id) = (connection.open(MEMBER_CHANGE_TIMEOUT)?, args.node);
+    let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
+    let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().promote(PromoteRequest { node_id }).await);
     let answer = patiently(connection, asked).await?;
     done(connection, node_id, answer.changed, "has a vote")
 }
 
 pub(super) async fn demote(connection: &ConnectionArgs, args: MemberArgs) -> Result<Exit, Failure> {
-    let (cluster, node_id) = (connection.open(MEMBER_CHANGE_TIMEOUT)?, args.node);
+    let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
+    let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().demote(DemoteRequest { node_id }).await);
     let answer = patiently(connection, asked).await?;
     done(connection, node_id, answer.changed, "is a learner")
 }
 
 pub(super) async fn remove(connection: &ConnectionArgs, args: MemberArgs) -> Result<Exit, Failure> {
-    let (cluster, node_id) = (connection.open(MEMBER_CHANGE_TIMEOUT)?, args.node);
+    let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
+    let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().remove(RemoveRequest { node_id }).await);
     let answer = patiently(connection, asked).await?;
     done(connection, node_id, answer.changed, "is removed")

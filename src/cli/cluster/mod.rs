@@ -109,7 +109,8 @@ async fn init(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     connection.require_one_endpoint()?;
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = cluster.write(async |node| node.cluster().init(InitRequest {}).await).await?;
-    let (lineage, node_id) = (answer.lineage, answer.node_id);
+    let lineage = answer.lineage;
+    let node_id = answer.node_id;
     let text = format!("cluster {lineage} formed; this is node {node_id}");
     print_answer(connection.json, json!({ "lineage": lineage, "node_id": node_id }), text)
 }
@@ -136,7 +137,8 @@ async fn transfer_leader(connection: &ConnectionArgs, args: TransferLeaderArgs) 
     let cluster = connection.open(TRANSFER_TIMEOUT)?;
     let request = TransferLeaderRequest { to: args.to.unwrap_or_default() };
     let answer = cluster.write(async |node| node.cluster().transfer_leader(request).await).await?;
-    let (leader, term) = (answer.leader_id, answer.term);
+    let leader = answer.leader_id;
+    let term = answer.term;
     let document = json!({ "leader_id": leader, "term": term, "changed": answer.changed });
     let already = if answer.changed { "" } else { "already " };
     print_answer(connection.json, document, format_args!("node {leader} {already}leads, in term {term}"))
@@ -218,7 +220,8 @@ async fn snapshot(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(SNAPSHOT_TIMEOUT)?;
     // Repeating the call is safe: another snapshot does no harm.
     let answer = cluster.read(async |node| node.cluster().snapshot(SnapshotRequest {}).await).await?;
-    let (snapshot, purged) = (answer.snapshot_index, answer.purged_index);
+    let snapshot = answer.snapshot_index;
+    let purged = answer.purged_index;
     let document = json!({ "snapshot_index": snapshot, "purged_index": purged });
     print_answer(connection.json, document, format_args!("snapshot at index {snapshot}; log purged up to {purged}"))
 }

@@ -369,7 +369,8 @@ mod tests {
             let shown: Vec<String> = view.rows().map(|(member, said)| view.lag_text(member, said)).collect();
             (to_json(&view)["members"][0]["lag"].clone(), shown.join(" "))
         };
-        let (known, unknown) = ((json!(0), "0 6 (log)".to_owned()), (Value::Null, "- -".to_owned()));
+        let known = (json!(0), "0 6 (log)".to_owned());
+        let unknown = (Value::Null, "- -".to_owned());
         assert_eq!(at(State::Follower, Some(80), None), known);
         assert_eq!(at(State::Follower, Some(HEARD_MS), None), unknown, "it was cut off");
         assert_eq!(at(State::Follower, None, None), unknown, "it never heard of a leader");

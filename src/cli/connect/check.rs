@@ -41,9 +41,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     let file = &args.source.mapping;
     let (mapping, location) = args.source.read()?;
     const WITHOUT: &str = "to check the mapping without the schema of a cluster, add --no-schema";
-    let schema = match args.no_schema {
-        true => None,
-        false => Some(store_schema::read(connection).await.map_err(|failure| failure.hint(WITHOUT))?),
+    let schema = if args.no_schema {
+        None
+    } else {
+        Some(store_schema::read(connection).await.map_err(|failure| failure.hint(WITHOUT))?)
     };
     let (language, schema) = schema.unzip();
     let mapping = Arc::new(schema.iter().fold(mapping.in_language(language), Mapping::under_schema));

@@ -78,7 +78,8 @@ impl ConnectorClient {
 }
 
 pub(super) fn explain(error: CallError) -> ClusterError {
-    let (is_transient, is_denied) = (error.is_transient(), error.code() == Code::PermissionDenied);
+    let is_transient = error.is_transient();
+    let is_denied = error.code() == Code::PermissionDenied;
     ClusterError { message: Failure::from(error).whole(), is_transient, is_denied }
 }
 

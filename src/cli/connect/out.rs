@@ -98,9 +98,10 @@ pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Resul
             }
             let relations: Vec<String> = changes.relations().iter().map(ToString::to_string).collect();
             let relations = if relations.is_empty() { "all relations".to_owned() } else { relations.join(", ") };
-            match connection.json {
-                true => output.json(&json!({ "name": outline.name(), "relations": relations }))?,
-                false => output.line(format_args!("{} writes {relations}", outline.name()))?,
+            if connection.json {
+                output.json(&json!({ "name": outline.name(), "relations": relations }))?
+            } else {
+                output.line(format_args!("{} writes {relations}", outline.name()))?
             }
         }
     }

@@ -148,9 +148,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         }
         Location::Lines(file) => {
             // Only by SpiceDB's rules is `double:1.5` no id, and so a value.
-            let parse: json_lines::Parse = match schema.is_some_and(|schema| schema.outline.uses_attributes) {
-                true => |text| NamingRules::Spicedb.tuple(text).map_err(|error| error.to_string()),
-                false => |text| parse_tuple(text).map_err(|error| error.to_string()),
+            let parse: json_lines::Parse = if schema.is_some_and(|schema| schema.outline.uses_attributes) {
+                |text| NamingRules::Spicedb.tuple(text).map_err(|error| error.to_string())
+            } else {
+                |text| parse_tuple(text).map_err(|error| error.to_string())
             };
             let job = json_lines::JsonLinesConnector {
                 file,

@@ -57,7 +57,8 @@ impl ScimArgs {
 // Each of these calls can be repeated, whatever its outcome was.
 impl RevocationApi for ConnectorClient {
     async fn suspended(&self, source: &str) -> ClusterResult<Vec<ObjectRef>> {
-        let (mut request, mut subjects) = (ListSuspensionsRequest::default(), Vec::new());
+        let mut request = ListSuspensionsRequest::default();
+        let mut subjects = Vec::new();
         loop {
             let page = self.0.read(async |node| node.suspensions().list_suspensions(request.clone()).await).await;
             let page = page.map_err(explain)?;

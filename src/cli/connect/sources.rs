@@ -206,7 +206,8 @@ async fn server_log(address: &AddressArgs, sources: &[Source]) -> Option<ServerL
 
 /// What the connector of a source found out about it.
 fn findings(source: &Source) -> Vec<String> {
-    let (name, found) = (&source.name, source.findings.unwrap_or_default());
+    let name = &source.name;
+    let found = source.findings.unwrap_or_default();
     let mut lines = scim::describe(source);
     if let Some(at) = &found.compared_at {
         let SourceFindings { compared_rows, differences, .. } = found;
@@ -314,7 +315,8 @@ async fn retry(cluster: &Connection, json: bool, args: RetryArgs) -> Result<Exit
 
 async fn remove(cluster: &Connection, json: bool, args: RemoveArgs) -> Result<Exit, Failure> {
     let RemoveArgs { source, keep_relationships } = args;
-    let (mut removed, mut zookie) = (0, String::new());
+    let mut removed = 0;
+    let mut zookie = String::new();
     loop {
         let request = RemoveSourceRequest { source: source.name.clone(), keep_relationships };
         let step = cluster.write(async |node| node.connectors().remove_source(request.clone()).await).await?;

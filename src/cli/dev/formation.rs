@@ -123,7 +123,8 @@ async fn finish_forming(place: &NodeLayout, key: &str) -> Result<(), Failure> {
 async fn remove_lost_member(settled: &NodeLayout, place: &NodeLayout, key: &str) -> Result<(), Failure> {
     let peer = place.peer.to_string();
     for lost in status(settled, key).await?.members.iter().filter(|member| member.peer_address == peer) {
-        let (number, node_id) = (place.number, lost.node_id);
+        let number = place.number;
+        let node_id = lost.node_id;
         print_line(format_args!(
             "Node {number} has lost its data: node id {node_id} is removed, and node {number} joins with a new id"
         ))?;

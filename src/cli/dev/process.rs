@@ -89,7 +89,8 @@ impl NodeProcess {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => std::future::pending().await,
             Err(_) => {
-                let (number, log) = (self.place.number, self.place.log.display());
+                let number = self.place.number;
+                let log = self.place.log.display();
                 let seconds = START_TIMEOUT.as_secs();
                 Err(Failure::new(format!("node {number} did not start within {seconds} s; its log is {log}")))
             }

@@ -126,7 +126,8 @@ pub(super) fn print_next_steps(
 fn next_steps(program: &str, places: &[NodeLayout], key: &str, example: bool, victim: Option<KillTarget>) -> String {
     let endpoints: Vec<_> = places.iter().map(|place| place.client.to_string()).collect();
     let all = endpoints.join(",");
-    let (program, word) = (shell_word(program), shell_word(key));
+    let program = shell_word(program);
+    let word = shell_word(key);
     // A client that knows all nodes continues when one of them is killed.
     let target = if endpoints.len() > 1 { format!("ipv4:{all}") } else { all.clone() };
     let mut text = format!(

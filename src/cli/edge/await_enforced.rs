@@ -46,7 +46,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
 /// The message after every point has applied the write.
 fn enforced(found: &WaitEnforcedResponse) -> String {
     const ENFORCED: &str = "every enforcement point uses this change";
-    let (count, names) = (found.unawaited_count, found.unawaited.join(", "));
+    let count = found.unawaited_count;
+    let names = found.unawaited.join(", ");
     match count {
         0 => ENFORCED.to_owned(),
         count => format!("{ENFORCED}, except for {count} that no write waits for: {names}"),

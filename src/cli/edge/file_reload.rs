@@ -232,7 +232,8 @@ permission = "view"
             KeyEntry { stores, ..entry }.append_to(&file).expect("writable");
             key
         };
-        let (reader, edge) = (add("reader", &[Scope::Read], None), add("edge", &[Scope::Edge], None));
+        let reader = add("reader", &[Scope::Read], None);
+        let edge = add("edge", &[Scope::Edge], None);
         let bound = add("bound", &[Scope::Edge], Some(vec![store("acme")]));
         for (own, expected) in [(None, false), (Some("acme"), true), (Some("other"), false)] {
             let keys = EdgeKeys::load(&file, own.map(store)).expect("a good file");

@@ -381,20 +381,19 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         stop_without_parent(stop.clone());
     }
     let is_json = connection.json;
-    match is_json {
-        true => print_line(json!({ "listening": address.to_string() }))?,
-        false => print_line(format_args!("listening {address}"))?,
+    if is_json {
+        print_line(json!({ "listening": address.to_string() }))?
+    } else {
+        print_line(format_args!("listening {address}"))?
     }
-    let (ready, told) = (edge.clone(), stop.clone());
+    let ready = edge.clone();
+    let told = stop.clone();
     tokio::spawn(async move {
         tokio::select! {
             () = ready.ready() => {
                 let index = ready.zookie().map_or(0, |zookie| zookie.revision.index());
                 // Ignore errors: nobody may be reading the output.
-                let _ = match is_json {
-                    true => print_line(json!({ "ready": index })),
-                    false => print_line(format_args!("ready {index}")),
-                };
+                let _ = if is_json { print_line(json!({ "ready": index })) } else { print_line(format_args!("ready {index}")) };
             }
             () = told.cancelled() => {}
         }

@@ -118,7 +118,8 @@ fn parse_instance(text: &str) -> Result<u64, String> {
 
 pub(super) async fn remove(connection: &ConnectionArgs, args: RemoveArgs) -> Result<Exit, Failure> {
     const TIMEOUT: Duration = Duration::from_secs(15);
-    let (cluster, instance) = (connection.open(TIMEOUT)?, args.instance);
+    let cluster = connection.open(TIMEOUT)?;
+    let instance = args.instance;
     let remove = |node: NodeClient| async move { node.edges().remove_point(RemovePointRequest { instance }).await };
     cluster.write(remove).await?;
     let name = format!("{instance:016x}");

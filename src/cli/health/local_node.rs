@@ -96,7 +96,8 @@ fn trusting(files: &TlsFiles) -> Result<ClientConfig, Failure> {
             text_encoding::bytes_from_file(path)
                 .map_err(|error| unusable(&format!("cannot read {}: {error}", path.display())))
         };
-        let (certificate, key) = (read(&files.certificate)?, read(&files.key)?);
+        let certificate = read(&files.certificate)?;
+        let key = read(&files.key)?;
         let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&certificate).collect();
         let chain = chain.map_err(|error| unusable(&error))?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| unusable(&error))?;

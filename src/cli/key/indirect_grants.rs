@@ -43,7 +43,8 @@ impl Dependencies {
     pub(super) fn indirect_grants(&self, written: &[TypeName]) -> Vec<IndirectGrant> {
         let mut grants = Vec::new();
         for (name, members) in self.0.iter().filter(|(name, _)| !written.contains(name)) {
-            let (mut permissions, mut through) = (Vec::new(), BTreeSet::new());
+            let mut permissions = Vec::new();
+            let mut through = BTreeSet::new();
             for (member, stored) in members {
                 let mut own = stored.iter().filter(|(of, _)| written.contains(of)).peekable();
                 if own.peek().is_some() {

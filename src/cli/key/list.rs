@@ -74,7 +74,8 @@ pub(super) async fn run(args: &ListArgs, json: bool) -> Result<Exit, Failure> {
         false if args.edge.is_empty() => (Uses::default(), false),
         false => return Err(Failure::usage("--edge needs a key to ask with; give one with --key or QUORATE_KEY")),
     };
-    let (mut schemas, mut grants) = (Schemas::new(), Vec::new());
+    let mut schemas = Schemas::new();
+    let mut grants = Vec::new();
     for entry in &entries {
         grants.push(if is_reached { find_grants(&args.connection, entry, &mut schemas).await } else { None });
     }
@@ -114,7 +115,8 @@ impl Uses {
             };
             Ok(connection.read(async |node| node.keys().list_key_use(ListKeyUseRequest {}).await).await?)
         };
-        let (mut uses, first) = (Self::default(), ask(None).await);
+        let mut uses = Self::default();
+        let first = ask(None).await;
         let is_reached = first.is_ok();
         let others = first.iter().flat_map(|answer| &answer.other_nodes);
         let others: Vec<String> = others.chain(&args.edge).cloned().collect();
@@ -207,8 +209,8 @@ fn with_findings(mut document: Value, name: &str, uses: &Uses, grants: &Grants) 
 
 fn grant_lines(name: &str, grants: &Grants) -> Vec<String> {
     let line = |(store, IndirectGrant { resource_type, permissions, through }): &(String, IndirectGrant)| {
-        let (permissions, through) =
-            (texts(permissions).join(", "), Vec::from_iter(through.iter().cloned()).join(", "));
+        let permissions = texts(permissions).join(", ");
+        let through = Vec::from_iter(through.iter().cloned()).join(", ");
         format!("  on {resource_type}: {permissions}; through {through} (store {store})")
     };
     let mut lines: Vec<String> = grants.iter().flatten().map(line).collect();

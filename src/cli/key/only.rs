@@ -76,7 +76,8 @@ impl OnlyArgs {
                     "--only-call leaves the scope {scope} no call; name one, or limit only another scope with SCOPE=CALLS"
                 )));
             }
-            let (types, stores) = (Scoped::of(&self.only_type, scope), Scoped::of(&self.only_store, scope));
+            let types = Scoped::of(&self.only_type, scope);
+            let stores = Scoped::of(&self.only_store, scope);
             let limits = ScopeLimits { types, stores, calls };
             if limits != ScopeLimits::default() {
                 only.insert(scope, limits);
@@ -113,7 +114,8 @@ fn short_name(call: &ServedCall) -> &'static str {
 
 /// What the limits of a key name in vain, or do otherwise than their author may think.
 pub(super) fn warnings(KeyEntry { name, scopes, only, .. }: &KeyEntry) -> Vec<String> {
-    let (served, mut warnings) = (served_calls(), Vec::new());
+    let served = served_calls();
+    let mut warnings = Vec::new();
     if only.contains_key(&Scope::Read) && scopes.contains(&Scope::Audit) && !only.contains_key(&Scope::Audit) {
         warnings.push(format!("{name}: the scope audit is not limited, so it reads what the scope read cannot"));
     }

@@ -80,7 +80,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
     let started = Instant::now();
     let mut batches = read_ahead(reader, size, args.skip);
     let mut on_their_way = FuturesOrdered::new();
-    let (mut done, mut retries, mut zookie, mut ended) = (args.skip, 0, String::new(), None);
+    let mut done = args.skip;
+    let mut retries = 0;
+    let mut zookie = String::new();
+    let mut ended = None;
     let bar = progress(Some(size));
     while ended.is_none() || !on_their_way.is_empty() {
         tokio::select! {
@@ -224,7 +227,8 @@ fn read_ahead(
 ) -> mpsc::Receiver<Result<Batch, BackupError>> {
     let (sender, receiver) = mpsc::channel(AHEAD);
     std::thread::spawn(move || {
-        let (mut relationships, mut last) = (Vec::new(), 0);
+        let mut relationships = Vec::new();
+        let mut last = 0;
         loop {
             let next = reader.next(Some(size));
             let is_end = !matches!(next, Ok(Some(_)));
@@ -263,7 +267,8 @@ async fn write(destination: &Destination, batch: Batch) -> Result<(Batch, String
         operation: Operation::Touch.into(),
         relationship: Some(relationship.clone()),
     };
-    let (mut retries, mut zookie) = (0, String::new());
+    let mut retries = 0;
+    let mut zookie = String::new();
     for request in changes(batch.relationships.iter().map(touch).collect()) {
         zookie = destination.write(&WriteKey::random(), &request, &mut retries).await?;
     }

@@ -175,7 +175,8 @@ impl SourceReplication<'_> {
             let head = head.ok_or_else(|| Failure::new("the source no longer has a schema"))?;
             self.compare_schema(&head).await?;
         }
-        let (mut writes, mut count) = (changes(message.updates), 0u64);
+        let mut writes = changes(message.updates);
+        let mut count = 0u64;
         for request in &mut writes {
             // Pass on the metadata of the transaction to those who watch the destination.
             request.optional_transaction_metadata.clone_from(&message.optional_transaction_metadata);
@@ -269,7 +270,9 @@ impl ChangeStream {
         let (sender, messages) = mpsc::channel(MESSAGES_AHEAD);
         let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();
-        let (source, token, object_type) = (source.clone(), token.to_owned(), object_type.to_owned());
+        let source = source.clone();
+        let token = token.to_owned();
+        let object_type = object_type.to_owned();
         tokio::spawn(async move {
             let told = async {
                 if let Err(error) = tell(&source, &token, &object_type, &sender).await {

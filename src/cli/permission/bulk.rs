@@ -81,7 +81,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
     let mut zookie = String::new();
     let bar = progress(size);
     let mut batches = Batches::<_, TupleKey>::new(input, CHECKS_PER_REQUEST, Duplicates::Keep, 0).ahead(1);
-    let (mut interrupt, mut last_line) = (Interrupt::listen()?, 0);
+    let mut interrupt = Interrupt::listen()?;
+    let mut last_line = 0;
     loop {
         let next = async {
             let Some(batch) = batches.next().await else { return Ok(None) };

@@ -60,7 +60,8 @@ fn name(trace: &CheckDebugTrace) -> String {
 
 /// The notes on the relationships and the comparisons that lead to a yes, or to a maybe, from the resource to the subject.
 pub(super) fn granting(trace: &CheckDebugTrace) -> Vec<&str> {
-    let (mut found, mut open) = (Vec::new(), vec![trace]);
+    let mut found = Vec::new();
+    let mut open = vec![trace];
     while let Some(step) = open.pop() {
         let notes = notes(step);
         if word(step) != "no" && !notes.contains(&EXCLUDES) {
@@ -83,7 +84,8 @@ pub(in crate::cli) fn to_text(trace: &CheckDebugTrace) -> String {
 fn draw(trace: &CheckDebugTrace, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
     // Writing to a string cannot fail.
-    let (answer, notes) = (word(trace), notes(trace));
+    let answer = word(trace);
+    let notes = notes(trace);
     let excludes = match answer {
         _ if !notes.contains(&EXCLUDES) => "",
         "yes" => " (denies)",

@@ -106,8 +106,10 @@ async fn print_stream<T>(
     what: &str,
     mut show: impl FnMut(&mut Output, T) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
-    let (mut output, mut interrupt) = (Output::new(), Interrupt::listen()?);
-    let (mut left, mut count) = (limit.unwrap_or(u64::MAX), 0u64);
+    let mut output = Output::new();
+    let mut interrupt = Interrupt::listen()?;
+    let mut left = limit.unwrap_or(u64::MAX);
+    let mut count = 0u64;
     while left > 0 && !output.is_abandoned() {
         let Some(found) = interrupt.unless_asked(stream.message()).await else {
             output.flush()?;
@@ -211,7 +213,8 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
         Some(relation) => format!("{subject_type}:{id}#{relation}"),
     };
     let show = |output: &mut Output, found: LookupSubjectsResponse| {
-        let (subject, excluded) = (found.subject.unwrap_or_default(), found.excluded_subjects);
+        let subject = found.subject.unwrap_or_default();
+        let excluded = found.excluded_subjects;
         if connection.json {
             let mut object = to_json(name, subject);
             object["excluded"] = excluded.into_iter().map(|subject| to_json(name, subject)).collect();

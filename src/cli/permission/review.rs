@@ -66,7 +66,8 @@ pub(super) struct ReviewArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: ReviewArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    let (cluster, asked) = (connection.open(TIMEOUT)?, args.consistency.to_wire_or_full()?);
+    let cluster = connection.open(TIMEOUT)?;
+    let asked = args.consistency.to_wire_or_full()?;
     let request = ReflectSchemaRequest { consistency: Some(asked.clone()), ..ReflectSchemaRequest::default() };
     let schema = cluster.read(async |node| node.schema().reflect_schema(request.clone()).await).await?;
     // Floors let only questions about the past stay at one state.
@@ -119,7 +120,8 @@ impl Review {
     }
 
     async fn of_object(&self, object: &ObjectRef) -> Result<Vec<Grant>, Failure> {
-        let (name, resource) = (object.object_type.as_str(), object_to_wire(object));
+        let name = object.object_type.as_str();
+        let resource = object_to_wire(object);
         let Some(definition) = self.definitions.iter().find(|definition| definition.name == name) else {
             return Err(Failure::new(format!("the schema of that state has no type `{name}`")));
         };
@@ -127,7 +129,8 @@ impl Review {
         if definition.relations.is_empty() && definition.permissions.is_empty() {
             return self.of_subject(&SubjectReference { object: Some(resource), ..SubjectReference::default() }).await;
         }
-        let (mut grants, permissions) = (Vec::new(), self.permissions(definition));
+        let mut grants = Vec::new();
+        let permissions = self.permissions(definition);
         self.require_permission(!permissions.is_empty())?;
         for permission in permissions {
             for subject_type in self.subject_types() {
@@ -142,7 +145,8 @@ impl Review {
                 let found = self.cluster.read(async |node| node.permissions().lookup_subjects(request.clone()).await);
                 let mut found = found.await?;
                 while let Some(one) = found.message().await.map_err(CallError::in_stream)? {
-                    let (subject, excluded) = (one.subject.unwrap_or_default(), one.excluded_subjects);
+                    let subject = one.subject.unwrap_or_default();
+                    let excluded = one.excluded_subjects;
                     let missing =
                         |it: &ResolvedSubject| MissingContext::new(it.permissionship(), it.partial_caveat_info.clone());
                     let name = |it: &ResolvedSubject| {

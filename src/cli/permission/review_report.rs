@@ -44,8 +44,8 @@ impl Grant {
         let except =
             if self.excluded.is_empty() { String::new() } else { format!("  except {}", self.excluded.join("; ")) };
         let limits = (self.missing.suffix() + &except).trim().to_owned();
-        let (resource, subject) =
-            (wire_object_to_text(Some(self.resource.clone())), wire_subject_to_text(self.subject.clone()));
+        let resource = wire_object_to_text(Some(self.resource.clone()));
+        let subject = wire_subject_to_text(self.subject.clone());
         [resource, self.permission.clone(), subject, limits]
     }
 

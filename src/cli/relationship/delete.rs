@@ -109,7 +109,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DeleteArgs) -> Result
             .to_wire_of_full_parts()?
             .ok_or_else(|| Failure::usage("add at least one filter, for example --resource-type document"))?,
         [tuple] => only(&tuple.key),
-        several => return write::write(connection, several, (&key, args.awaits), Operation::Delete).await,
+        several => return write::write(connection, several, &key, args.awaits, Operation::Delete).await,
     };
     let is_named = !named.is_empty();
     let timeout = if is_named { DEFAULT_TIMEOUT } else { TIMEOUT };
@@ -127,7 +127,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DeleteArgs) -> Result
         interrupt.exit()
     };
     let (first, request) = if args.in_steps { (&steps, step_of(at_once(filter))) } else { (&cluster, at_once(filter)) };
-    let deleted = delete((first, &steps), request, (&key, &written), asked_to_stop).await;
+    let deleted = delete(first, &steps, request, &key, &written, asked_to_stop).await;
     let deleted = deleted.map_err(|failure| match failure.reason() {
         Some("RELATION_OWNED") if !is_named => failure.hint("add --skip-owned to delete the others"),
         Some(_) | None => failure,
@@ -212,7 +212,8 @@ async fn matching(cluster: &Connection, filter: &RelationshipFilter) -> Result<(
         ..ReadRelationshipsRequest::default()
     };
     let mut stream = cluster.read(async |node| node.permissions().read_relationships(request.clone()).await).await?;
-    let (mut count, mut examples) = (0_u64, Vec::new());
+    let mut count = 0_u64;
+    let mut examples = Vec::new();
     let bar = progress(None);
     while count <= MAX_COUNTED
         && let Some(item) = stream.message().await.map_err(CallError::in_stream)?
@@ -252,14 +253,17 @@ fn step_of(request: DeleteRelationshipsRequest) -> DeleteRelationshipsRequest {
 /// which `asked_to_stop` returns, ends with the current call and begins no further step. It does not wait long for the
 /// answer: the node may be silent.
 pub(super) async fn delete(
-    (mut cluster, steps): (&Connection, &Connection),
+    mut cluster: &Connection,
+    steps: &Connection,
     mut request: DeleteRelationshipsRequest,
-    (key, written): (&WriteKey, &WrittenRange),
+    key: &WriteKey,
+    written: &WrittenRange,
     asked_to_stop: impl Future<Output = Exit>,
 ) -> Result<DeleteResult, Failure> {
     let mut asked_to_stop = pin!(asked_to_stop);
     let mut stopped = None;
-    let (mut count, mut number) = (0, 0);
+    let mut count = 0;
+    let mut number = 0;
     let bar = progress(None);
     loop {
         let step = key.part(number);
@@ -388,9 +392,9 @@ mod tests {
         let server = Server::builder().add_service(node.clone()).serve_with_incoming(TcpIncoming::from(listener));
         let server = tokio::spawn(server);
         let cluster = Connection::new(&[endpoint], &TlsArgs::default(), None, DEFAULT_TIMEOUT).expect("valid");
-        let (key, filter) = (WriteKey::random(), RelationshipFilter::default());
-        let deleted =
-            delete((&cluster, &cluster), at_once(filter), (&key, &WrittenRange::of(&key)), asked_to_stop).await;
+        let key = WriteKey::random();
+        let filter = RelationshipFilter::default();
+        let deleted = delete(&cluster, &cluster, at_once(filter), &key, &WrittenRange::of(&key), asked_to_stop).await;
         server.abort();
         let Err(failure) = deleted else { panic!("every call is refused") };
         (failure, node.calls.load(Ordering::SeqCst))
@@ -417,7 +421,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = listener.local_addr().expect("it has one").to_string();
         let cluster = Connection::new(&[endpoint], &TlsArgs::default(), None, TIMEOUT).expect("valid");
-        let (called, key) = (Notify::new(), WriteKey::random());
+        let called = Notify::new();
+        let key = WriteKey::random();
         let written = WrittenRange::of(&key);
         let silent = async {
             let held = listener.accept().await;
@@ -433,7 +438,7 @@ mod tests {
         };
         let deleted = tokio::select! {
             () = silent => unreachable!("it waits for ever"),
-            deleted = delete((&cluster, &cluster), at_once(RelationshipFilter::default()), (&key, &written), asked_to_stop) => deleted,
+            deleted = delete(&cluster, &cluster, at_once(RelationshipFilter::default()), &key, &written, asked_to_stop) => deleted,
         };
         let Err(failure) = deleted else { panic!("nobody answers") };
         assert_eq!(failure.exit(), Exit::Terminated, "{failure:?}");

@@ -103,7 +103,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let mut interrupt = Interrupt::listen()?;
     let batches = Batches::of(records, usize::from(args.batch), Duplicates::Drop, args.skip);
     let in_flight = usize::from(args.in_flight);
-    let (cluster, values) = (&cluster, &ValueSpeller::new(connection));
+    let cluster = &cluster;
+    let values = &ValueSpeller::new(connection);
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
             let sent = import_batches::send(cluster, write_request(&values.spell(items).await, Operation::Touch)).await;

@@ -173,10 +173,14 @@ mod tests {
     /// relationship, the maximum number of open batches, the lines in the order of their answers, and any error.
     async fn send(text: &str, batch: usize, size: usize) -> (HashMap<String, String>, usize, Vec<u64>, Option<String>) {
         let state = RefCell::new(HashMap::new());
-        let (busy, most, started) = (Cell::new(0), Cell::new(0), Cell::new(0));
+        let busy = Cell::new(0);
+        let most = Cell::new(0);
+        let started = Cell::new(0);
         let batches = futures::stream::iter(Batches::new(text.as_bytes(), batch, Duplicates::Drop, 0));
         let mut window = InFlightBatches::new(batches, size, |batch: Batch<Tuple>| {
-            let (state, busy, most) = (&state, &busy, &most);
+            let state = &state;
+            let busy = &busy;
+            let most = &most;
             started.set(started.get() + 1);
             let turns = 1000 - 10 * started.get();
             busy.set(busy.get() + 1);
@@ -193,7 +197,8 @@ mod tests {
                 (batch, Ok::<(), ()>(()))
             }
         });
-        let (mut lines, mut failed) = (Vec::new(), None);
+        let mut lines = Vec::new();
+        let mut failed = None;
         while let Some(answer) = window.next().await {
             match answer {
                 Ok((batch, _)) => lines.push(batch.last_line),

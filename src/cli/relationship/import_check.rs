@@ -48,7 +48,9 @@ struct Verdict {
 }
 
 fn judge(language: Language, schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> Verdict {
-    let (mut valid, mut expired, mut faults) = (0, Expired::default(), Vec::new());
+    let mut valid = 0;
+    let mut expired = Expired::default();
+    let mut faults = Vec::new();
     while faults.len() < MOST_FAULTS {
         match records.next() {
             Ok(None) => break,

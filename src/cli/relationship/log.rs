@@ -100,9 +100,10 @@ pub(in crate::cli) async fn read_log(
     consistency: &Consistency,
     filter: RelationshipFilter,
 ) -> Result<Vec<LoggedRelationship>, Failure> {
-    let (consistency, filter) = (Some(consistency.clone()), Some(filter));
-    let (mut request, mut all) =
-        (ReadRelationshipLogRequest { consistency, filter, cursor: String::new() }, Vec::new());
+    let consistency = Some(consistency.clone());
+    let filter = Some(filter);
+    let mut request = ReadRelationshipLogRequest { consistency, filter, cursor: String::new() };
+    let mut all = Vec::new();
     while all.len() < MOST_RELATIONSHIPS {
         let page = cluster.read(async |node| node.history().read_relationship_log(request.clone()).await).await?;
         all.extend(page.relationships);

@@ -26,7 +26,9 @@ where
     A: Future<Output = Result<WrittenBatch, CallError>>,
 {
     let count = batch.items.len();
-    let (mut done, mut size, mut all) = (0, count, None::<WrittenBatch>);
+    let mut done = 0;
+    let mut size = count;
+    let mut all = None::<WrittenBatch>;
     while done < count {
         let end = count.min(done + size);
         match send(batch.items[done..end].to_vec()).await {
@@ -69,7 +71,8 @@ mod tests {
     /// Sends `batch` to a server that accepts `most` relationships at a time. Returns how many were written, and the
     /// result.
     async fn sent(batch: &Batch<Tuple>, most: usize, code: Code) -> (usize, u32, Result<WrittenBatch, RefusedBatch>) {
-        let (held, calls) = (RefCell::new(Vec::new()), Cell::new(0));
+        let held = RefCell::new(Vec::new());
+        let calls = Cell::new(0);
         let outcome = send(batch, |items: Vec<Tuple>| {
             calls.set(calls.get() + 1);
             let is_wrong = items.len() > most || items.iter().any(|item| item.key.relation.as_str() == "wrong");
@@ -77,9 +80,10 @@ mod tests {
                 held.borrow_mut().extend(items);
             }
             async move {
-                match is_wrong {
-                    true => Err(CallError::new(Effect::KeyedWrite, "a:1", Status::new(code, "said"))),
-                    false => Ok(WrittenBatch { zookie: None, took: Duration::ZERO, retries: 0 }),
+                if is_wrong {
+                    Err(CallError::new(Effect::KeyedWrite, "a:1", Status::new(code, "said")))
+                } else {
+                    Ok(WrittenBatch { zookie: None, took: Duration::ZERO, retries: 0 })
                 }
             }
         })

@@ -126,7 +126,9 @@ pub(super) async fn delete_others(
         print_line("nothing was deleted")?;
         return Ok(Exit::Done);
     }
-    let (mut count, mut zookie, mut cut_short) = (0, String::new(), None);
+    let mut count = 0;
+    let mut zookie = String::new();
+    let mut cut_short = None;
     let mut interrupt = Interrupt::listen()?;
     for (number, filter) in matches.deletable.iter().enumerate() {
         let mut stopped = None;
@@ -135,7 +137,7 @@ pub(super) async fn delete_others(
             *stopped.insert(interrupt.exit())
         };
         let deleted =
-            delete((&cluster, &cluster), at_once(filter.clone()), (&WriteKey::random(), written), asked_to_stop).await;
+            delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await;
         let deleted = deleted.inspect_err(|_| written.tell(connection, false));
         let deleted = deleted.map_err(|failure| match count {
             0 => failure,

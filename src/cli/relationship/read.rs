@@ -100,7 +100,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReadArgs) -> Result<E
     let mut interrupt = Interrupt::listen()?;
     let mut listing = Listing::new(connection.json);
     let mut left = args.limit.unwrap_or(u64::MAX);
-    let (mut zookie, mut count) = (None, 0u64);
+    let mut zookie = None;
+    let mut count = 0u64;
     while left > 0 && !listing.output.is_abandoned() {
         let page = arriving(async { pages.try_next().await.map_err(CallError::in_stream) });
         let Some(page) = interrupt.unless_asked(page).await else {

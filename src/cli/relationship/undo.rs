@@ -77,14 +77,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
         return Ok(Exit::Done);
     }
     let mut output = Output::new();
-    let print = |undone: UndoneRelationship| match connection.json {
-        true => output.json(&undone_to_json(undone)),
-        false => output.line(to_line(undone)),
+    let print = |undone: UndoneRelationship| {
+        if connection.json { output.json(&undone_to_json(undone)) } else { output.line(to_line(undone)) }
     };
     let tally = undo(&cluster, request, Some(&written), print).await;
     output.flush()?;
     let tally = tally.inspect_err(|_| written.tell(connection, false))?;
-    let (mut document, text) = (tally.to_json(args.dry_run), tally.to_text(args.dry_run));
+    let mut document = tally.to_json(args.dry_run);
+    let text = tally.to_text(args.dry_run);
     if args.dry_run {
         return print_answer(connection.json, document, text);
     }
@@ -133,7 +133,8 @@ async fn undo(
     written: Option<&WrittenRange>,
     mut show: impl FnMut(UndoneRelationship) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
-    let (mut tally, effect) = (Tally::default(), if request.dry_run { Effect::Read } else { Effect::Write });
+    let mut tally = Tally::default();
+    let effect = if request.dry_run { Effect::Read } else { Effect::Write };
     loop {
         let part = cluster.call(effect, async |node| node.history().undo_relationships(request.clone()).await).await;
         let changed = tally.restored + tally.deleted;
@@ -229,7 +230,8 @@ impl Tally {
 }
 
 fn to_line(undone: UndoneRelationship) -> String {
-    let (result, detail) = (undone.result(), undone.detail);
+    let result = undone.result();
+    let detail = undone.detail;
     let relationship = RelationshipText::of(undone.relationship.unwrap_or_default());
     match result {
         UndoResult::Restored => format!("restore  {relationship}"),

@@ -45,14 +45,15 @@ pub(super) struct WriteArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: WriteArgs, operation: Operation) -> Result<Exit, Failure> {
     let tuples = ValueSpeller::new(connection).spell(args.relationships).await;
-    write(&args.reason.give(connection), &tuples, (&args.key.key(), args.awaits), operation).await
+    write(&args.reason.give(connection), &tuples, &args.key.key(), args.awaits, operation).await
 }
 
 /// Applies the operation to all `tuples`, in one transaction.
 pub(super) async fn write(
     connection: &ConnectionArgs,
     tuples: &[Tuple],
-    (key, awaits): (&WriteKey, AwaitArgs),
+    key: &WriteKey,
+    awaits: AwaitArgs,
     operation: Operation,
 ) -> Result<Exit, Failure> {
     let connection = &awaits.ask(connection);
@@ -64,7 +65,8 @@ pub(super) async fn write(
         .map_err(|error| key.explain(error))?;
     let zookie = answer.written_at.unwrap_or_default().token;
     let text = format!("{}\nzookie: {zookie}", past(operation, tuples.len()));
-    let (written, mut document) = (WrittenRange::of(key), json!({ "zookie": zookie }));
+    let written = WrittenRange::of(key);
+    let mut document = json!({ "zookie": zookie });
     if operation == Operation::Delete {
         written.add(&zookie);
     }

@@ -79,7 +79,8 @@ impl ChangeLine {
         let known = !planned.expression.is_empty();
         let expressions = known.then(|| (planned.previous_expression.clone(), planned.expression.clone()));
         let new = |sign, kind, name: String, detail: &str| {
-            let (detail, expressions) = (detail.to_owned(), expressions.clone());
+            let detail = detail.to_owned();
+            let expressions = expressions.clone();
             Self { sign, kind, name, detail, expressions }
         };
         let subject_type = &planned.subject_type;
@@ -209,7 +210,8 @@ mod tests {
         let change = Some(ReflectionSchemaDiff { diff: Some(Diff::PermissionExprChanged(permission)) });
         let earlier = PlannedChange { change, ..Default::default() };
         assert_eq!(ChangeLine::of(&earlier).expect("known").to_string(), "~ permission doc#view: the expression");
-        let (previous_expression, expression) = ("own + zed".to_owned(), "own".to_owned());
+        let previous_expression = "own + zed".to_owned();
+        let expression = "own".to_owned();
         let line = ChangeLine::of(&PlannedChange { previous_expression, expression, ..earlier }).expect("known");
         assert_eq!(line.to_string(), "~ permission doc#view: `own + zed` → `own`");
         assert_eq!(line.to_json()["detail"], "the expression", "as ever");

@@ -36,8 +36,10 @@ pub(super) struct VersionsArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: VersionsArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let (mut versions, mut left) = (Vec::<SchemaVersion>::new(), args.limit.unwrap_or(u32::MAX));
-    let (mut kept, mut rollout) = (Vec::new(), None);
+    let mut versions = Vec::<SchemaVersion>::new();
+    let mut left = args.limit.unwrap_or(u32::MAX);
+    let mut kept = Vec::new();
+    let mut rollout = None;
     while left > 0 {
         let before = versions.last().map(|last| last.id.clone()).unwrap_or_default();
         let page = cluster

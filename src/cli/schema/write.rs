@@ -80,7 +80,8 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
         return refusal.map_or(Ok(Exit::Done), Err);
     }
     let connection = &args.awaits.ask(&args.reason.give(connection));
-    let (cluster, key) = (connection.open(DEFAULT_TIMEOUT)?, args.key.key());
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let key = args.key.key();
     if args.candidate {
         let kept = cluster
             .write_once(&key, async |node| {

@@ -58,7 +58,8 @@ pub(super) async fn run(args: ValidateArgs) -> Result<Exit, Failure> {
 
 fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
     let mut output = Output::new();
-    let (mut failed, mut count) = (0, 0);
+    let mut failed = 0;
+    let mut count = 0;
     let mut tell = |path: &Path, report: Report| {
         count += 1;
         failed += usize::from(!report.problems.is_empty());

@@ -113,7 +113,8 @@ struct Watch {
 impl Watch {
     /// Watches until nobody reads the output any more, or a permanent error occurs.
     async fn follow(&mut self) -> Result<(), Failure> {
-        let (mut pause, mut was_there) = (SHORTEST_PAUSE, false);
+        let mut pause = SHORTEST_PAUSE;
+        let mut was_there = false;
         loop {
             let before = self.after.clone();
             let Err(error) = self.listen(&mut was_there).await? else { return Ok(()) };

@@ -110,7 +110,8 @@ impl JsonLinesConnector {
             SourceLease::open(cluster, &self.claim, mapping, "lines".to_owned(), relations(&self.mapping)).await?;
         let mut session = Session { job: self, hold, tell, done: ReadSummary::default() };
         let ended = session.run(&opened, stop).await;
-        let (parked, dead) = (session.hold.counts().parked, session.hold.counts().dead);
+        let parked = session.hold.counts().parked;
+        let dead = session.hold.counts().dead;
         if (parked, dead) != (0, 0) {
             tell(ConnectorEvent::Unapplied { source: self.mapping.source().to_owned(), parked, dead });
         }
@@ -132,7 +133,8 @@ impl JsonLinesConnector {
             Ok(given) if given.is_empty() => row_change::Change::Gone(wire::RowGone {}),
             Ok(given) => {
                 for Tuple { key, .. } in &given {
-                    let (of, relation) = (&key.resource.object_type, &key.relation);
+                    let of = &key.resource.object_type;
+                    let relation = &key.relation;
                     if !relations.iter().any(|known| (&known.0, &known.1) == (of, relation)) {
                         return Err(format!("{of}#{relation} is not in the `relations` of the mapping; add it there"));
                     }

@@ -41,7 +41,8 @@ async fn a_file_that_grows_is_read_on_and_another_one_from_its_beginning() {
 #[tokio::test]
 async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (path, away) = (folder.path().join("changes.jsonl"), folder.path().join("away"));
+    let path = folder.path().join("changes.jsonl");
+    let away = folder.path().join("away");
     std::fs::write(&path, "a\n").expect("written");
     let mut place = FilePosition::default();
     let mut reader = LineReader::open(&path, &mut place, true).await.expect("readable");
@@ -84,7 +85,9 @@ fn parse(relation: &str) -> Result<Tuple, String> {
 #[test]
 fn a_line_gives_only_the_relations_of_its_mapping() {
     let mapping = Mapping::parse("source = \"hr\"\nrelations = [\"document#viewer\"]").expect("valid");
-    let (source, holder, lapses_after) = ("hr".to_owned(), "first".to_owned(), Duration::from_secs(10));
+    let source = "hr".to_owned();
+    let holder = "first".to_owned();
+    let lapses_after = Duration::from_secs(10);
     let claim = SourceClaim { source, holder, lapses_after, take_over: false };
     let relations = mapping.relations();
     let job = JsonLinesConnector {

@@ -57,7 +57,8 @@ impl Address {
                 "others can read a password in the address: put it into KAFKA_PASSWORD or a file for --password-file",
             ));
         }
-        let (mut brokers, mut all_here) = (Vec::new(), true);
+        let mut brokers = Vec::new();
+        let mut all_here = true;
         for broker in hosts.split(',') {
             let (host, port) = match broker.rsplit_once(':') {
                 Some((host, port)) if !port.ends_with(']') => (host, port),
@@ -69,7 +70,8 @@ impl Address {
             all_here &= is_here(host.trim_start_matches('[').trim_end_matches(']'));
             brokers.push(format!("{host}:{port}"));
         }
-        let (mut options, mut mechanism) = (TlsOptions::default(), None);
+        let mut options = TlsOptions::default();
+        let mut mechanism = None;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let value = decode(value)?;

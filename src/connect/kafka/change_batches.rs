@@ -61,8 +61,10 @@ pub(super) struct BatchBuilder {
 
 impl BatchBuilder {
     pub(super) fn new(tables: Tables, place: TopicsPosition) -> Self {
-        let (decoder, batch) = (Decoder::default(), Batch::default());
-        let (most_rows, forgets_before) = (CALL_ROWS, i64::MIN);
+        let decoder = Decoder::default();
+        let batch = Batch::default();
+        let most_rows = CALL_ROWS;
+        let forgets_before = i64::MIN;
         Self { tables, place, decoder, batch, most_rows, forgets_before, is_loading: false }
     }
 

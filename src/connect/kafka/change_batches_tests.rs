@@ -88,7 +88,8 @@ fn outcome(batch: Batch) -> Vec<String> {
 
 /// Reads messages; returns the results up to the first change after the snapshot, and those of the rest.
 fn play(prefix: &str) -> (Vec<String>, Vec<String>) {
-    let (mut feed, messages) = (feed(prefix), recorded(prefix));
+    let mut feed = feed(prefix);
+    let messages = recorded(prefix);
     let is_read = |message: &&Message| {
         let value = message.value.as_deref().unwrap_or_default();
         value.windows(8).any(|part| part == b"\"op\":\"r\"")
@@ -158,7 +159,8 @@ fn postgresql_with_schemas_is_understood() {
 #[test]
 fn mariadb_is_understood() {
     let (read, changed) = play("shop");
-    let (own, active) = ("staff:1#self@user:ada until 1893456000000", "staff:1#active@user:ada");
+    let own = "staff:1#self@user:ada until 1893456000000";
+    let active = "staff:1#active@user:ada";
     let renewed = ["staff renewed", "folders renewed", "members renewed", "wide renewed"];
     assert_eq!(read[0], format!("staff 1 {own}, {active}"));
     assert_eq!(read[1..], renewed);
@@ -170,7 +172,8 @@ fn mariadb_is_understood() {
 
 #[test]
 fn what_is_sent_again_changes_nothing() {
-    let (mut feed, messages) = (feed("plain"), recorded("plain"));
+    let mut feed = feed("plain");
+    let messages = recorded("plain");
     messages.iter().for_each(|message| feed.read(message).expect("valid"));
     let newest = |feed: &mut BatchBuilder| -> HashMap<_, _> {
         let changes = feed.take().changes.into_ordered();
@@ -270,7 +273,8 @@ fn what_follows_a_deletion_says_nothing_new_after_a_restart_either() {
         feed.read(&message).expect("valid");
     }
     // Debezium was killed, and repeats these events.
-    let (inserted, deleted) = (event("folders", 2, true, "false", 200), event("folders", 2, false, "false", 96));
+    let inserted = event("folders", 2, true, "false", 200);
+    let deleted = event("folders", 2, false, "false", 96);
     feed.read(&inserted).expect("valid");
     feed.read(&deleted).expect("valid");
     let place = TopicsPosition::read(&feed.take().place.to_bytes()).expect("it was written");
@@ -299,7 +303,8 @@ fn a_deletion_in_a_compressed_transaction_counts() {
         };
         let transaction = format!(r#"{{"id":"3e11fa47-71ca-11e1-9e33-c80aa9429562:23","total_order":{change}}}"#);
         let value = format!(r#"{{"op":"{op}","after":{after},"source":{source},"transaction":{transaction}}}"#);
-        let (key, value) = (Some(format!(r#"{{"id":{id}}}"#).into_bytes()), Some(value.into_bytes()));
+        let key = Some(format!(r#"{{"id":{id}}}"#).into_bytes());
+        let value = Some(value.into_bytes());
         let offset = i64::try_from(change).expect("small");
         feed.read(&Message { topic: "shop.shop.staff".into(), partition: 0, offset, time: 7, key, value })
             .expect("valid");
@@ -341,7 +346,8 @@ fn rows_without_an_envelope_are_taken_as_they_are() {
     let mut message = |key: Option<&str>, value: Option<&str>| {
         offset += 1;
         let bytes = |text: &str| text.as_bytes().to_vec();
-        let (key, value) = (key.map(bytes), value.map(bytes));
+        let key = key.map(bytes);
+        let value = value.map(bytes);
         Message { topic: "folders".to_owned(), partition: 0, offset, time: offset, key, value }
     };
     for (key, value) in [

@@ -197,7 +197,8 @@ fn moment(number: i64, count: Count) -> String {
 
 fn clock(number: i64, count: Count) -> String {
     let nanos = i128::from(number) * count.nanos();
-    let (seconds, micros) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000) / 1_000);
+    let seconds = nanos.div_euclid(1_000_000_000);
+    let micros = nanos.rem_euclid(1_000_000_000) / 1_000;
     let mut text = format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60);
     if micros > 0 {
         text.push_str(format!(".{micros:06}").trim_end_matches('0'));

@@ -196,7 +196,7 @@ impl Connector for KafkaConnector {
             }
             tell(ConnectorEvent::Reading { reason });
             let BrokerState { broker, topics, first, .. } = &found;
-            if !super::initial_load::read(broker, topics, first, (&mut feed, &mut sender), tell, stop).await? {
+            if !super::initial_load::read(broker, topics, first, &mut feed, &mut sender, tell, stop).await? {
                 sender.hold.release().await;
                 return Ok(());
             }
@@ -251,7 +251,8 @@ impl KafkaConnector {
         mut sender: TopicIngester<'_, C>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
-        let (since, mut had_news) = (now(), false);
+        let since = now();
+        let mut had_news = false;
         let mut compared_at = Some(sender.hold.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
         while !stop.is_cancelled() {
             if self.once && sender.place.time >= since && sender.sweeping.is_none() {

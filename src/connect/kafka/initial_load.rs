@@ -121,7 +121,8 @@ pub(super) async fn read<C: ConnectorApi>(
     broker: &Broker,
     topics: &BTreeMap<String, Topic>,
     first: &Offsets,
-    (feed, sender): (&mut BatchBuilder, &mut TopicIngester<'_, C>),
+    feed: &mut BatchBuilder,
+    sender: &mut TopicIngester<'_, C>,
     tell: EventListener<'_>,
     stop: &CancellationToken,
 ) -> Result<bool, ConnectorError> {
@@ -147,13 +148,15 @@ pub(super) async fn read<C: ConnectorApi>(
         }
         sender.beat().await?;
     }
-    let (mut place, mut emptied) = (BTreeMap::new(), BTreeMap::new());
+    let mut place = BTreeMap::new();
+    let mut emptied = BTreeMap::new();
     for name in feed.tables.topics() {
         let Some(topic) = topics.get(&name) else { continue };
         let mut newest = all.remove(&name).unwrap_or_default();
         newest.read = snapshots.since(&name);
         let from = first.iter().filter(|((of, _), _)| *of == name).map(|(at, first)| (at.clone(), *first)).collect();
-        let (mut span, mut rows) = (OffsetRange::new(broker, &from, &ends).await?, 0);
+        let mut span = OffsetRange::new(broker, &from, &ends).await?;
+        let mut rows = 0;
         while let Some(messages) = span.next().await? {
             for message in messages.iter().filter(|message| newest.has(message)) {
                 let is_void = newest.is_void(message);
@@ -276,7 +279,7 @@ impl DebeziumSnapshots {
 mod tests {
     use super::*;
 
-    fn row(topic: &str, (partition, offset): (usize, i64), time: i64, marker: &str, position: u64) -> Message {
+    fn row(topic: &str, partition: usize, offset: i64, time: i64, marker: &str, position: u64) -> Message {
         let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
         let value = format!(r#"{{"op":"r","after":{{"id":{offset}}},"source":{source}}}"#).into_bytes();
         Message { topic: topic.to_owned(), partition, offset, time, key: None, value: Some(value) }
@@ -299,11 +302,11 @@ mod tests {
             (0, 1, 1_020, "last", 100),
             (0, 2, 9_001, "true", 500),
         ] {
-            snapshots.note(&row("a", (partition, offset), time, marker, position));
+            snapshots.note(&row("a", partition, offset, time, marker, position));
         }
         assert_eq!((snapshots.since("a"), snapshots.since("b")), (9_001, 1_000));
         assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned()])));
-        snapshots.note(&row("b", (0, 0), 9_005, "last", 500));
+        snapshots.note(&row("b", 0, 0, 9_005, "last", 500));
         assert_eq!(["a", "b", "c"].map(|topic| snapshots.since(topic)), [9_001, 9_005, 9_001]);
         assert_eq!(unfinished(&snapshots), None);
     }

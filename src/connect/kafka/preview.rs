@@ -26,7 +26,8 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
     let names = tables.topics();
     let broker = Broker::connect(address).await?;
     let topics = broker.topics(&names).await?;
-    let (mut notes, mut shown) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut shown = Vec::new();
     let mut feed = BatchBuilder::new(tables, TopicsPosition::default());
     for name in names {
         let Some(topic) = topics.get(&name) else {
@@ -34,8 +35,8 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
             continue;
         };
         let only = BTreeMap::from([(name.clone(), topic.clone())]);
-        let (first, last) =
-            (broker.offsets(&only, PartitionEnd::First).await?, broker.offsets(&only, PartitionEnd::Last).await?);
+        let first = broker.offsets(&only, PartitionEnd::First).await?;
+        let last = broker.offsets(&only, PartitionEnd::Last).await?;
         if first.values().any(|first| *first > 0) {
             notes.push(format!("topic {name} has lost its beginning; with retention.ms=-1, it keeps all rows"));
         }

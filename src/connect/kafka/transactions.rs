@@ -123,7 +123,8 @@ mod tests {
     use super::*;
 
     fn message(topic: &str, value: &str) -> Message {
-        let (topic, value) = (topic.to_owned(), Some(value.as_bytes().to_vec()));
+        let topic = topic.to_owned();
+        let value = Some(value.as_bytes().to_vec());
         Message { topic, partition: 0, offset: 0, time: i64::MAX, key: None, value }
     }
 

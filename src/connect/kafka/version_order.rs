@@ -123,12 +123,13 @@ impl VersionOrder {
                     self.horizons.note(Some(position), origin);
                     if let Some(generation) = self.horizons.earlier(Some(position), origin) {
                         return self.before_snapshot(
-                            (topic, partition),
+                            topic,
+                            partition,
                             LastChange { generation, position, change, part: first },
                         );
                     }
                 }
-                self.in_binlog((topic, partition), (position, change), is_new)
+                self.in_binlog(topic, partition, position, change, is_new)
             }
             (SnapshotMarker::No, CommitOrder::After(commit)) => {
                 self.newest = self.newest.max(position);
@@ -178,7 +179,7 @@ impl VersionOrder {
     }
 
     /// The version of a change in a binlog from before the last snapshot. It is repeated, or its partition is late.
-    fn before_snapshot(&mut self, (topic, partition): (&str, usize), mut this: LastChange) -> RowVersion {
+    fn before_snapshot(&mut self, topic: &str, partition: usize, mut this: LastChange) -> RowVersion {
         let place = |change: &LastChange| (change.generation, change.position);
         let partitions = self.partitions.entry(topic.to_owned()).or_default();
         match partitions.get(&partition) {
@@ -197,8 +198,10 @@ impl VersionOrder {
     /// The version of a change at `position` in a binlog, which has the number `change` in its transaction.
     fn in_binlog(
         &mut self,
-        (topic, partition): (&str, usize),
-        (position, change): (u64, Option<u64>),
+        topic: &str,
+        partition: usize,
+        position: u64,
+        change: Option<u64>,
         is_new: bool,
     ) -> RowVersion {
         if !self.partitions.contains_key(topic) {
@@ -270,7 +273,8 @@ mod tests {
         order: &mut VersionOrder,
         partition: usize,
         position: u64,
-        (server, number): (u64, u64),
+        server: u64,
+        number: u64,
         change: Option<u64>,
     ) -> RowVersion {
         let commits = CommitOrder::Binlog { gtid: Some((server, number)), change };
@@ -328,44 +332,44 @@ mod tests {
         for counted in [true, false] {
             let mut order = VersionOrder::default();
             let change = |number| Some(number).filter(|_| counted);
-            let before = in_binlog(&mut order, 0, 100, (1, 1), change(1));
-            let inserted = in_binlog(&mut order, 0, 500, (1, 2), change(1));
-            let deleted = in_binlog(&mut order, 0, 500, (1, 2), change(3));
+            let before = in_binlog(&mut order, 0, 100, 1, 1, change(1));
+            let inserted = in_binlog(&mut order, 0, 500, 1, 2, change(1));
+            let deleted = in_binlog(&mut order, 0, 500, 1, 2, change(3));
             assert!(before < inserted && inserted < deleted, "{counted}: {inserted:?}, then {deleted:?}");
             let tombstone = order.latest();
             let mut order = restarted(&order);
-            let inserted_again = in_binlog(&mut order, 0, 500, (1, 2), change(4));
+            let inserted_again = in_binlog(&mut order, 0, 500, 1, 2, change(4));
             assert!(deleted < tombstone && tombstone < inserted_again, "{counted}: {tombstone:?}, {inserted_again:?}");
-            let next = in_binlog(&mut order, 0, 540, (1, 3), change(1));
+            let next = in_binlog(&mut order, 0, 540, 1, 3, change(1));
             assert!(inserted_again < next, "{counted}: the next transaction");
             // Debezium was killed, and sends both transactions again.
-            assert!(in_binlog(&mut order, 0, 500, (1, 2), change(1)) <= inserted, "{counted}");
-            assert!(in_binlog(&mut order, 0, 500, (1, 2), change(3)) <= deleted, "{counted}");
-            assert!(in_binlog(&mut order, 0, 540, (1, 3), change(1)) <= next || !counted, "{counted}");
+            assert!(in_binlog(&mut order, 0, 500, 1, 2, change(1)) <= inserted, "{counted}");
+            assert!(in_binlog(&mut order, 0, 500, 1, 2, change(3)) <= deleted, "{counted}");
+            assert!(in_binlog(&mut order, 0, 540, 1, 3, change(1)) <= next || !counted, "{counted}");
         }
         // Killed within the transaction, it sends the first changes again before the rest.
         let mut order = VersionOrder::default();
-        let [first, second] = [1, 2].map(|change| in_binlog(&mut order, 0, 500, (1, 2), Some(change)));
-        assert!(in_binlog(&mut order, 0, 500, (1, 2), Some(1)) <= first);
-        assert!(in_binlog(&mut order, 0, 500, (1, 2), Some(2)) <= second);
-        assert!(in_binlog(&mut order, 0, 500, (1, 2), Some(3)) > second);
+        let [first, second] = [1, 2].map(|change| in_binlog(&mut order, 0, 500, 1, 2, Some(change)));
+        assert!(in_binlog(&mut order, 0, 500, 1, 2, Some(1)) <= first);
+        assert!(in_binlog(&mut order, 0, 500, 1, 2, Some(2)) <= second);
+        assert!(in_binlog(&mut order, 0, 500, 1, 2, Some(3)) > second);
     }
 
     #[test]
     fn several_servers_write_into_one_log_until_another_log_takes_over() {
         let mut order = VersionOrder::default();
-        let granted = in_binlog(&mut order, 0, 100, (1, 7), Some(1));
-        let revoked = in_binlog(&mut order, 0, 200, (2, 3), Some(1));
-        let other = in_binlog(&mut order, 1, 300, (1, 8), Some(1));
+        let granted = in_binlog(&mut order, 0, 100, 1, 7, Some(1));
+        let revoked = in_binlog(&mut order, 0, 200, 2, 3, Some(1));
+        let other = in_binlog(&mut order, 1, 300, 1, 8, Some(1));
         assert!(granted < revoked && revoked.commit == other.commit, "one log has one generation");
         for mut order in [order.clone(), restarted(&order)] {
-            assert!(in_binlog(&mut order, 0, 100, (1, 7), Some(1)) < revoked, "sent again, it is no newer than before");
-            assert!(in_binlog(&mut order, 0, 200, (2, 3), Some(1)) <= revoked);
+            assert!(in_binlog(&mut order, 0, 100, 1, 7, Some(1)) < revoked, "sent again, it is no newer than before");
+            assert!(in_binlog(&mut order, 0, 200, 2, 3, Some(1)) <= revoked);
             // The positions of another server's log are others.
-            let taken_over = in_binlog(&mut order, 0, 40, (3, 1), Some(1));
+            let taken_over = in_binlog(&mut order, 0, 40, 3, 1, Some(1));
             assert!(taken_over > revoked && taken_over > other);
-            assert!(in_binlog(&mut order, 1, 50, (1, 9), Some(1)) > other);
-            assert!(in_binlog(&mut order, 0, 60, (2, 4), Some(1)) > taken_over);
+            assert!(in_binlog(&mut order, 1, 50, 1, 9, Some(1)) > other);
+            assert!(in_binlog(&mut order, 0, 60, 2, 4, Some(1)) > taken_over);
         }
         // Without GTIDs, the time tells.
         let mut order = VersionOrder::default();
@@ -446,7 +450,8 @@ mod tests {
             let commits = CommitOrder::Binlog { gtid: None, change: Some(change) };
             order.version((HERE.0, 1), Some(&Origin { time: Some(1), ..origin(500, SnapshotMarker::No, commits) }))
         };
-        let (inserted, deleted) = (late(2), late(3));
+        let inserted = late(2);
+        let deleted = late(3);
         assert!(inserted < deleted && deleted < read, "{inserted:?}, {deleted:?}");
         assert!(late(2) <= inserted && late(3) <= deleted, "sent again");
     }

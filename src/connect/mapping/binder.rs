@@ -96,7 +96,8 @@ impl Mapping {
         });
         let columns = columns.iter().cloned().chain(found).collect();
         let is_looked_up = !table.looked_up.is_empty();
-        let (name, language) = (table.name.clone(), self.language);
+        let name = table.name.clone();
+        let language = self.language;
         Ok(BoundTable { name, columns, when, entries, used, lookups, is_looked_up, language })
     }
 
@@ -349,7 +350,7 @@ impl BoundTable {
         let Some(resource) = resource else { return Ok(Vec::new()) };
         subjects
             .into_iter()
-            .filter_map(|subject| self.tuple(entry, (resource.clone(), subject), values).transpose())
+            .filter_map(|subject| self.tuple(entry, resource.clone(), subject, values).transpose())
             .collect()
     }
 
@@ -387,7 +388,8 @@ impl BoundTable {
     fn tuple(
         &self,
         entry: &BoundEntry,
-        (resource_id, subject_id): (ObjectId, ObjectId),
+        resource_id: ObjectId,
+        subject_id: ObjectId,
         values: &[ColumnValue],
     ) -> Result<Option<Tuple>, RowError> {
         let TupleTemplate { resource_type, relation, subject_type, subject_relation, .. } = &entry.template;

@@ -80,7 +80,9 @@ impl Condition {
     }
 
     fn of(text: &str, words: &[Word<'_>], columns: &[Column], typing: Typing) -> Result<Self, CompileError> {
-        let (mut parameters, mut used, mut rewriting) = (BTreeMap::new(), Vec::new(), Rewriting::default());
+        let mut parameters = BTreeMap::new();
+        let mut used = Vec::new();
+        let mut rewriting = Rewriting::default();
         let mut compares_with_null = false;
         for (at, column) in columns.iter().enumerate().filter(|(_, column)| names(words, column)) {
             let hidden = |suffix: &str| {
@@ -112,7 +114,7 @@ impl Condition {
             }
             if kind == ColumnKind::Caseless {
                 let name = hidden("folded");
-                rewriting.0.extend(caseless_comparisons(words, columns, (&column.name, &name)));
+                rewriting.0.extend(caseless_comparisons(words, columns, &column.name, &name));
                 parameters.insert(name.clone(), ParameterType::String);
                 named.folded = Some(name);
             }
@@ -227,7 +229,8 @@ fn explain(message: &str, words: &[Word<'_>]) -> String {
 /// `text` with a plain name of the same length for each one between backquotes, and the columns with these names; or where
 /// and why there is no such column.
 fn plain(text: &str, columns: &[Column]) -> Result<(String, Vec<Column>), (usize, String)> {
-    let (mut named, mut places) = (columns.to_vec(), Vec::new());
+    let mut named = columns.to_vec();
+    let mut places = Vec::new();
     for (begin, word) in words(text) {
         let Some(name) = word.strip_prefix('`') else { continue };
         let name = name.strip_suffix('`').ok_or_else(|| (begin, "this ` is not closed".to_owned()))?;
@@ -258,10 +261,8 @@ fn is_plain(name: &str) -> bool {
 
 /// The names of columns, as a condition has them.
 fn listed(columns: &[Column]) -> String {
-    let name = |column: &Column| match is_plain(&column.name) {
-        true => column.name.clone(),
-        false => format!("`{}`", column.name),
-    };
+    let name =
+        |column: &Column| if is_plain(&column.name) { column.name.clone() } else { format!("`{}`", column.name) };
     columns.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
@@ -339,7 +340,8 @@ fn is_literal(word: &str) -> bool {
 fn caseless_comparisons(
     words: &[Word<'_>],
     columns: &[Column],
-    (column, folded): (&str, &str),
+    column: &str,
+    folded: &str,
 ) -> Vec<(Range<usize>, String)> {
     let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
     let place = |at: usize| words[at].0..words[at].0 + words[at].1.len();
@@ -442,7 +444,8 @@ impl Rewriting {
     }
 
     fn apply(&self, text: &str) -> String {
-        let (mut made, mut end) = (String::new(), 0);
+        let mut made = String::new();
+        let mut end = 0;
         for (place, by) in self.parts() {
             made.push_str(&text[end..place.start]);
             made.push_str(by);

@@ -67,7 +67,8 @@ fn rows_give_relationships() {
     assert_eq!(given(&padded, &["a  ", "b "]), Ok(vec!["folder:b#parent@folder:a".to_owned()]));
 
     let members = bind(&mapping, "public.members", &MEMBERS).expect("valid");
-    let (member, admin) = ("team:7#member@user:a=40b", "team:7#admin@user:a=40b");
+    let member = "team:7#member@user:a=40b";
+    let admin = "team:7#admin@user:a=40b";
     for (row, expected) in [
         (["7", "a@b", "admin", "3", "NULL"], vec![member, admin]),
         (["7", "a@b", "admin", "2", "NULL"], vec![member]),
@@ -145,7 +146,8 @@ fn conditions_compare_with_null_and_with_values() {
         assert_eq!(holds(lasting, "1", until), expected, "{until}");
     }
     // A double has the same value for both.
-    let (one, other) = ("9007199254740993", "9007199254740992");
+    let one = "9007199254740993";
+    let other = "9007199254740992";
     for (when, big, expected) in [
         ("big != null && big == 9007199254740993", one, true),
         ("big != null && big == 9007199254740993", other, false),
@@ -214,7 +216,8 @@ fn case_counts_only_where_it_does_for_the_database() {
 
 #[test]
 fn arrays_are_asked_for_whole_elements() {
-    let (texts, numbers) = (ColumnKind::List(ElementKind::Text), ColumnKind::List(ElementKind::Int));
+    let texts = ColumnKind::List(ElementKind::Text);
+    let numbers = ColumnKind::List(ElementKind::Int);
     for (when, kind, value, expected) in [
         ("'admin' in it", texts, "{guest,admin}", true),
         ("'admin' in it", texts, "{superadmin}", false),

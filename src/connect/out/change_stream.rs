@@ -146,7 +146,8 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
     let mut lag = LagMeter::new();
     loop {
         // Progress without changes is stored only from time to time.
-        let (mut ahead, mut is_due) = (0, true);
+        let mut ahead = 0;
+        let mut is_due = true;
         tokio::select! {
             biased;
             () = run.stop.cancelled() => return target.settle(lag.age()).await,
@@ -274,13 +275,15 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
     pub(super) async fn next(&mut self) -> Result<TargetEvent, ChangeStreamError> {
         let message = self.messages.next().await?;
         let zookie = message.changes_through.unwrap_or_default().token;
-        let (updates, metadata) = (message.updates, message.optional_transaction_metadata);
+        let updates = message.updates;
+        let metadata = message.optional_transaction_metadata;
         if self.is_whole {
             let source = metadata.as_ref().and_then(source_of);
             let is_left_out = source.is_some_and(|source| self.without.iter().any(|name| name == source));
-            return Ok(match updates.is_empty() || is_left_out {
-                true => TargetEvent::Reached(zookie),
-                false => TargetEvent::Changed(Transaction { updates, metadata, zookie }),
+            return Ok(if updates.is_empty() || is_left_out {
+                TargetEvent::Reached(zookie)
+            } else {
+                TargetEvent::Changed(Transaction { updates, metadata, zookie })
             });
         }
         if message.is_checkpoint {

@@ -145,7 +145,8 @@ impl RelationshipSelection {
     pub fn tells_apart(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
         let Some(Statements { touch, delete, .. }) = self.statements.get(relation) else { return true };
         [touch, delete].into_iter().all(|statement| {
-            let (has_type, has_set) = (statement.has(Field::SubjectType), statement.has(Field::SubjectRelation));
+            let has_type = statement.has(Field::SubjectType);
+            let has_set = statement.has(Field::SubjectRelation);
             let seen = subjects.iter().map(|(of, set)| (has_type.then_some(of), has_set.then_some(set)));
             seen.collect::<BTreeSet<_>>().len() == subjects.len()
         })

@@ -134,7 +134,9 @@ impl Journal {
     pub(super) fn lines(&self, from: u64, to: u64, bytes: usize) -> io::Result<(Vec<String>, u64)> {
         let mut reader = BufReader::new(&self.file);
         reader.seek(SeekFrom::Start(from))?;
-        let (mut lines, mut end, mut line) = (Vec::new(), from, String::new());
+        let mut lines = Vec::new();
+        let mut end = from;
+        let mut line = String::new();
         while end < to && (lines.is_empty() || end - from < bytes as u64) && reader.read_line(&mut line)? > 0 {
             end += line.len() as u64;
             lines.push(line.trim_end().to_owned());

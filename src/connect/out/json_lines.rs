@@ -45,7 +45,8 @@ impl JsonLinesFile {
     pub(super) fn open(path: &Path, show: RelationshipFormat, settings: String) -> Result<Self, ConnectorError> {
         let (keep, record) = PositionFile::take::<Record>(&position(path))?;
         let mut journal = Journal::open(path, READABLE, show, usize::MAX).map_err(unusable(path))?;
-        let (mut reached, mut current) = (None, None);
+        let mut reached = None;
+        let mut current = None;
         if let Some(Record { settings, mut zookie, current_at, mark }) = record {
             // Reads the zookies of lines after the record, except those of an incomplete snapshot.
             let mut is_partial = false;
@@ -112,7 +113,8 @@ impl Target for JsonLinesFile {
         let Some(zookie) = last else { return Ok(()) };
         let mark = self.journal.sync().map_err(unusable(&self.path))?;
         self.current_at = age.map(before).or(self.current_at);
-        let (settings, current_at) = (self.settings.clone(), self.current_at);
+        let settings = self.settings.clone();
+        let current_at = self.current_at;
         self.keep.put(&Record { settings: settings.clone(), zookie: zookie.clone(), current_at, mark })?;
         self.reached = Some(OutputPosition { zookie, settings, age });
         Ok(())

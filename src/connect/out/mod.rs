@@ -87,7 +87,9 @@ impl OutputConnector {
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let run = OutputRun { tell, metrics, stop, once: self.once };
-        let (mut pause, mut setup_pause, mut has_worked) = (FIRST_PAUSE, SETUP_PAUSE, false);
+        let mut pause = FIRST_PAUSE;
+        let mut setup_pause = SETUP_PAUSE;
+        let mut has_worked = false;
         loop {
             let before = metrics.progress();
             let ended = tokio::select! {

@@ -60,14 +60,14 @@ impl PostgresRows {
     }
 
     async fn write(&mut self, updates: &[RelationshipUpdate]) -> Result<(), ConnectorError> {
-        let (mut runs, missing) = (Runs::new(), Relationship::default());
+        let mut runs = Runs::new();
+        let missing = Relationship::default();
         for update in updates {
             let relationship = update.relationship.as_ref().unwrap_or(&missing);
-            let statements = match self.changes.statements.is_empty() {
-                true => &self.own,
-                false => {
-                    self.changes.statements.get(&relation_of(relationship)).ok_or_else(|| unknown(relationship))?
-                }
+            let statements = if self.changes.statements.is_empty() {
+                &self.own
+            } else {
+                self.changes.statements.get(&relation_of(relationship)).ok_or_else(|| unknown(relationship))?
             };
             let statement = match update.operation() {
                 Operation::Create | Operation::Touch => {

@@ -43,7 +43,10 @@ pub(crate) const FIELDS: [(&str, Field); 9] = [
 impl StatementTemplate {
     /// Parses `text`; an error has the byte offset and the problem.
     pub(crate) fn parse(text: &str) -> Result<Self, (usize, String)> {
-        let (mut sql, mut fields, mut rest, mut in_quotes) = (String::new(), Vec::new(), text, false);
+        let mut sql = String::new();
+        let mut fields = Vec::new();
+        let mut rest = text;
+        let mut in_quotes = false;
         while let Some(at) = rest.find(['{', '\'']) {
             let (before, from) = rest.split_at(at);
             sql.push_str(before);
@@ -95,7 +98,8 @@ fn is_name(text: &str) -> bool {
 
 fn value(relationship: &Relationship, field: Field) -> Option<String> {
     let Relationship { resource, relation, subject, optional_caveat, optional_expires_at } = relationship;
-    let (resource, subject) = (resource.as_ref(), subject.as_ref());
+    let resource = resource.as_ref();
+    let subject = subject.as_ref();
     let subject_object = subject.and_then(|subject| subject.object.as_ref());
     match field {
         Field::ResourceType => resource.map(|object| object.object_type.clone()),

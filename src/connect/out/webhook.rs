@@ -119,7 +119,8 @@ impl<'m> Webhook<'m> {
             settings: record.settings.clone(),
             age: record.current_at.map(since),
         });
-        let (name, secret) = (name.to_owned(), secret.clone());
+        let name = name.to_owned();
+        let secret = secret.clone();
         Ok(Self {
             name,
             secret,
@@ -233,7 +234,8 @@ impl Target for Webhook<'_> {
         record.current_at = age.map(before).or(record.current_at);
         self.keep.put(&record)?;
         self.queue.cut(0).map_err(unusable(&self.queue_path))?;
-        let (zookie, settings) = (record.zookie.clone(), record.settings.clone());
+        let zookie = record.zookie.clone();
+        let settings = record.settings.clone();
         (self.record, self.reached) = (Some(record), Some(OutputPosition { zookie, settings, age }));
         Ok(())
     }

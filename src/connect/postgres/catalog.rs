@@ -139,14 +139,16 @@ pub(super) fn key_index() -> String {
 
 /// The query for the columns of a table, with what [`describe`] needs of each.
 fn description(table: &TableName) -> String {
-    let (unique, key_index) = (unique_index(), key_index());
+    let unique = unique_index();
+    let key_index = key_index();
     let named = |of: &str| {
         format!(
             "CASE WHEN {of}.typnamespace = 'pg_catalog'::regnamespace OR {of}.typname = 'citext' \
              THEN {of}.typname::text ELSE '' END"
         )
     };
-    let (own, element) = (named("b"), named("e"));
+    let own = named("b");
+    let element = named("e");
     format!(
         "SELECT a.attname, CASE WHEN b.oid < 16384 OR b.typtype = 'e' THEN b.oid ELSE 0 END, c.relreplident, c.relkind, \
          coalesce(a.attnum = ANY (k.columns), false), \
@@ -271,7 +273,8 @@ pub(super) async fn nested(connection: &mut Connection, mapping: &Mapping) -> Re
     );
     let found = connection.query(&sql).await?;
     Ok(found.first().map(|row| {
-        let (part, whole) = (text(row, 0), text(row, 1));
+        let part = text(row, 0);
+        let whole = text(row, 1);
         format!("{part} is a partition of {whole}, and the server reports its changes there: map only one of them")
     }))
 }
@@ -294,9 +297,10 @@ pub(super) async fn absent(connection: &mut Connection, name: &TableName) -> Res
     }
     let others = found.iter().filter(|row| is_table(row)).map(|row| format!("{}.{}", text(row, 0), text(row, 1)));
     let others: Vec<String> = others.collect();
-    Ok(match others.is_empty() {
-        true => format!("the source has no table {name}; write a schema other than public in front of it"),
-        false => format!("the source has no table {name}; there is {}", others.join(", ")),
+    Ok(if others.is_empty() {
+        format!("the source has no table {name}; write a schema other than public in front of it")
+    } else {
+        format!("the source has no table {name}; there is {}", others.join(", "))
     })
 }
 

@@ -100,7 +100,8 @@ struct Transaction {
 
 impl BatchBuilder {
     pub(super) fn new(mapping: Arc<Mapping>, followed: FollowedTables) -> Self {
-        let (tables, ready) = (HashMap::new(), VecDeque::new());
+        let tables = HashMap::new();
+        let ready = VecDeque::new();
         Self { mapping, followed, tables, is_redefined: false, open: None, ready }
     }
 
@@ -252,7 +253,9 @@ impl BatchBuilder {
         let names: Vec<TableName> = mapped.map(|table| table.name.clone()).collect();
         let Some(open) = self.open.as_mut().filter(|open| !names.is_empty() && !open.is_ours) else { return Ok(()) };
         open.version.part += 1;
-        let (changes, version, time) = (std::mem::take(&mut open.changes), open.version, open.time);
+        let changes = std::mem::take(&mut open.changes);
+        let version = open.version;
+        let time = open.time;
         self.ready.push_back(Batch { changes, emptied: Some((names, version)), end: None, time });
         Ok(())
     }
@@ -261,7 +264,8 @@ impl BatchBuilder {
     fn part(&mut self) {
         let is_full = |open: &&mut Transaction| open.changes.len() > BATCH_ROWS || open.changes.memory() > BATCH_BYTES;
         if let Some(open) = self.open.as_mut().filter(is_full) {
-            let (changes, time) = (std::mem::take(&mut open.changes), open.time);
+            let changes = std::mem::take(&mut open.changes);
+            let time = open.time;
             self.ready.push_back(Batch { changes, emptied: None, end: None, time });
         }
     }

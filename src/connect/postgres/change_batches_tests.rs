@@ -135,7 +135,8 @@ fn a_table_keeps_its_number_under_any_name() {
         }
         message
     };
-    let (recorded, mut feed) = (recorded(), feed());
+    let recorded = recorded();
+    let mut feed = feed();
     for message in &recorded["insert"] {
         feed.read(message).expect("valid");
     }
@@ -193,7 +194,8 @@ fn a_large_transaction_comes_in_parts() {
     let insert = changes.iter().find(|message| message[0] == b'I').expect("there is one");
     // The id is the last digit of a text with a header of one byte.
     let row = |id: u32| {
-        let (text, mut message) = (id.to_string(), insert[..8].to_vec());
+        let text = id.to_string();
+        let mut message = insert[..8].to_vec();
         message.push(b't');
         message.extend_from_slice(&u32::try_from(text.len()).expect("short").to_be_bytes());
         message.extend_from_slice(text.as_bytes());

@@ -278,7 +278,8 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                     pass.rows += missing.len() as u64;
                     self.judge(connection, &reader, missing, pass).await?;
                 }
-                let (rows, is_done) = (keys.len(), keys.len() < PAGE_ROWS);
+                let rows = keys.len();
+                let is_done = keys.len() < PAGE_ROWS;
                 *after = keys.into_iter().next_back();
                 Ok((rows, is_done))
             }
@@ -323,7 +324,8 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         if keys.is_empty() {
             return Ok(());
         }
-        let (mut attempt, mut is_settled) = (0, false);
+        let mut attempt = 0;
+        let mut is_settled = false;
         let page = loop {
             let page = reader.rows(connection, &keys, is_settled).await?;
             self.journal.note_server(page.end);
@@ -355,7 +357,8 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
             return Ok(());
         }
         let (answer, repaired) = oneshot::channel();
-        let (table, removed) = (reader.name().clone(), pass.repairs.removed);
+        let table = reader.name().clone();
+        let removed = pass.repairs.removed;
         self.journal.submit(SuspectRows { table, rows, end: page.end, removed, answer });
         let repairs = repaired.await.map_err(|_| PageError::Over)?;
         pass.repairs.differences += repairs.differences;

@@ -88,7 +88,9 @@ impl<'t> PageReader<'t> {
             table.number()
         );
         // The table may have another name for a while.
-        let (mut key, mut is_partitioned, mut now) = (Vec::new(), false, name.clone());
+        let mut key = Vec::new();
+        let mut is_partitioned = false;
+        let mut now = name.clone();
         for row in connection.query(&sql).await? {
             let texts = <[String; 5]>::try_from(row.into_iter().flatten().collect::<Vec<String>>());
             let Ok([name, kind, relation, schema, table]) = texts else { continue };

@@ -324,7 +324,8 @@ fn refused(body: &[u8]) -> PostgresError {
         let found = body.split(|byte| *byte == 0).find(|field| field.first() == Some(&wanted));
         found.map(|field| String::from_utf8_lossy(&field[1..]).into_owned()).unwrap_or_default()
     };
-    let (mut message, detail) = (field(b'M'), field(b'D'));
+    let mut message = field(b'M');
+    let detail = field(b'D');
     if !detail.is_empty() {
         message = format!("{message}: {}", detail.trim_end_matches('.'));
     }

@@ -64,7 +64,8 @@ impl Connector for PostgresConnector {
             prepared = PreparedDatabase::make(self, cluster, tell, &mut progress.is_registered) => prepared?,
         };
         let (mut hold, followed, start) = prepared.open(self, cluster, again).await?;
-        let (PreparedDatabase { tables, names, server, .. }, followed) = (&prepared, &followed);
+        let PreparedDatabase { tables, names, server, .. } = &prepared;
+        let followed = &followed;
         let are_all_stored = CancellationToken::new();
         let (sender, load) = match start {
             StartPosition::Continue { place, is_sweeping } => {

@@ -196,12 +196,15 @@ async fn entries(connection: &mut Connection, sql: &str) -> Result<Entries, Post
 
 /// The query for all entries: of several rows of the catalog, the digest. `xmin` is the transaction that wrote a row.
 fn query(tables: &Tables, publication: &str, version: u32) -> String {
-    let (mut numbers, mut columns) = (Vec::new(), Vec::new());
+    let mut numbers = Vec::new();
+    let mut columns = Vec::new();
     for table in tables.iter() {
         numbers.push(format!("({}::oid)", table.number()));
         columns.extend(table.columns().map(|column| format!("({}::oid, {})", table.number(), literal(column))));
     }
-    let (numbers, columns, publication) = (numbers.join(", "), columns.join(", "), literal(publication));
+    let numbers = numbers.join(", ");
+    let columns = columns.join(", ");
+    let publication = literal(publication);
     // Publications can have all tables of a schema since version 15.
     let schemas = match version {
         ..150_000 => String::new(),

@@ -63,7 +63,8 @@ pub(super) struct Database<'c> {
 impl<'c> Database<'c> {
     /// A database whose log is known to reach `server`.
     pub(super) fn new(tables: &'c Tables, followed: &'c DdlDetector, server: Lsn) -> Self {
-        let (overtaken, journal) = (OvertakenRows::default(), StreamJournal::default());
+        let overtaken = OvertakenRows::default();
+        let journal = StreamJournal::default();
         Self { tables, followed, overtaken, is_whole: false, server, time: None, journal }
     }
 

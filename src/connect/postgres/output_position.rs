@@ -176,7 +176,8 @@ async fn make(connection: &mut Connection, schema: &str) -> Result<(), Connector
     if is_there(connection, schema).await? {
         return Ok(());
     }
-    let (quoted, text) = (identifier(schema), literal(schema));
+    let quoted = identifier(schema);
+    let text = literal(schema);
     let mut sql = format!(
         "CREATE TABLE {quoted}.position (one bool PRIMARY KEY DEFAULT true CHECK (one), zookie text NOT NULL, \
          index bigint NOT NULL, settings text NOT NULL, current_at timestamptz, written_at timestamptz NOT NULL)"

@@ -165,10 +165,15 @@ impl<'b> Fields<'b> {
     }
 
     fn relation(&mut self) -> Read<Relation> {
-        let (id, schema, name, identity) = (self.number()?, self.text()?, self.text()?, self.byte()?);
+        let id = self.number()?;
+        let schema = self.text()?;
+        let name = self.text()?;
+        let identity = self.byte()?;
         let count = self.columns()?;
         let column = |_| {
-            let (flags, name, type_id) = (self.byte()?, self.text()?, self.number()?);
+            let flags = self.byte()?;
+            let name = self.text()?;
+            let type_id = self.number()?;
             self.number()?;
             Ok(RelationColumn { name, type_id, is_key: flags & 1 == 1 })
         };
@@ -206,7 +211,8 @@ pub(super) fn decode(bytes: &[u8]) -> Read<Message> {
             Message::Update { relation, old, new: fields.new_row()? }
         }
         b'D' => {
-            let (relation, kind) = (fields.number()?, fields.byte()?);
+            let relation = fields.number()?;
+            let kind = fields.byte()?;
             Message::Delete { relation, old: fields.old(kind)? }
         }
         b'T' => {
@@ -217,7 +223,9 @@ pub(super) fn decode(bytes: &[u8]) -> Read<Message> {
         }
         b'Y' => {
             // The server's own types have an empty schema.
-            let (id, schema, name) = (fields.number()?, fields.text()?, fields.text()?);
+            let id = fields.number()?;
+            let schema = fields.text()?;
+            let name = fields.text()?;
             Message::Type { id, name: if schema.is_empty() { name } else { String::new() } }
         }
         b'M' => Message::Other,

@@ -64,9 +64,14 @@ impl Replication {
         start: Lsn,
         until: Option<Lsn>,
     ) -> Self {
-        let (confirmed, heard) = (Instant::now(), Instant::now());
-        let (rows, read, was_read) = (None, None, false);
-        let (sent, stored, is_asked) = (start, start, false);
+        let confirmed = Instant::now();
+        let heard = Instant::now();
+        let rows = None;
+        let read = None;
+        let was_read = false;
+        let sent = start;
+        let stored = start;
+        let is_asked = false;
         Self { connection, feed, journal, sent, is_asked, rows, read, was_read, until, stored, confirmed, heard }
     }
 

@@ -110,7 +110,8 @@ pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnap
     let rows = replication.query(&sql).await?;
     let field = |at: usize| rows.first().and_then(|row| row.get(at)?.clone());
     const NONE: PostgresError = PostgresError::Protocol("it made a slot without a snapshot");
-    let (start, exported) = (field(1).and_then(|lsn| parse_lsn(&lsn)).ok_or(NONE)?, field(2).ok_or(NONE)?);
+    let start = field(1).and_then(|lsn| parse_lsn(&lsn)).ok_or(NONE)?;
+    let exported = field(2).ok_or(NONE)?;
     let mut reader = Connection::open(address, false).await?;
     reader.end_limits().await?;
     // Without this, rows that the user may not see would be missing silently. It makes the query fail instead.
@@ -168,7 +169,8 @@ mod tests {
             ..wire::Source::default()
         };
         let name = |source: &str, sources: &[wire::Source]| own_name(source, "7", "crm", sources);
-        let (plain, dashed) = (source("a_b", "postgresql 7/1/crm/quorate_a_b"), source("a-b", ""));
+        let plain = source("a_b", "postgresql 7/1/crm/quorate_a_b");
+        let dashed = source("a-b", "");
         assert_eq!(name("a-b", &[]), "quorate_a_b");
         assert_eq!(name("a-b", std::slice::from_ref(&dashed)), "quorate_a_b");
         for elsewhere in

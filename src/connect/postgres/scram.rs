@@ -55,7 +55,8 @@ impl Scram {
             field("i=").and_then(|rounds| rounds.parse().ok()).filter(|count| *count <= MAX_ROUNDS);
         let rounds = rounds.and_then(NonZeroU32::new).ok_or("the server asks for too many rounds, or none")?;
 
-        let (password, mut salted) = (prepared(password), [0; BYTES]);
+        let password = prepared(password);
+        let mut salted = [0; BYTES];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
         let salted = hmac::Key::new(hmac::HMAC_SHA256, &salted);
         let client_key = hmac::sign(&salted, b"Client Key");

@@ -105,7 +105,9 @@ impl VisibleTransactions {
     pub(super) fn read(text: &str) -> Option<Self> {
         let number = |text: &str| text.parse::<u64>().ok().map(|number| (number & u64::from(u32::MAX)) as u32);
         let mut parts = text.splitn(3, ':');
-        let (_, next, running) = (parts.next()?, number(parts.next()?)?, parts.next()?);
+        let _ = parts.next()?;
+        let next = number(parts.next()?)?;
+        let running = parts.next()?;
         let running = running.split(',').filter(|text| !text.is_empty()).map(number).collect::<Option<_>>()?;
         Some(Self { next, running })
     }
@@ -249,7 +251,8 @@ mod tests {
         journal.streamed(&begin(11));
         assert_eq!(journal.judge(&snapshot("9:11:9")), PageState::Early, "9 waits for a standby");
         assert_eq!(journal.judge(&snapshot("9:9:")), PageState::Early, "9 had not begun");
-        let (complete, later) = (PageState::Complete, "11 came later, with rows that are left alone");
+        let complete = PageState::Complete;
+        let later = "11 came later, with rows that are left alone";
         assert_eq!(journal.judge(&snapshot("10:12:10,11")), complete, "{later}");
         journal.begin();
         assert_eq!(journal.judge(&snapshot("10:12:10,11")), PageState::Early);
@@ -269,7 +272,8 @@ mod tests {
     fn rows_that_changed_since_are_left_alone() {
         let journal = StreamJournal::default();
         let table = |name: &str| TableName::parse(name).expect("a name");
-        let (key, other) = (RowKey::new(["1"]), RowKey::new(["2"]));
+        let key = RowKey::new(["1"]);
+        let other = RowKey::new(["2"]);
         journal.changed([(&table("a"), &key)].into_iter());
         journal.begin();
         journal.changed([(&table("a"), &other)].into_iter());

@@ -209,18 +209,22 @@ impl Table {
 
     /// The same query, with the values that rows look up in other tables.
     pub(super) fn select_with_lookups(&self, tables: &Tables) -> String {
-        let (mut lookups, mut joins) = (Vec::new(), String::new());
+        let mut lookups = Vec::new();
+        let mut joins = String::new();
         for (at, BoundLookup { by, table, column }) in self.bound.lookups().iter().enumerate() {
             let other = tables.tables.iter().find(|other| other.source.name == *table);
             let Table { source: other, bound, .. } =
                 other.expect("all tables are there, also those that are only looked up");
-            let (by, key) = (&self.source.columns[*by].name, &other.key[0]);
+            let by = &self.source.columns[*by].name;
+            let key = &other.key[0];
             let is_comparable = self.source.compares(by, other, key);
             // As text, a value of char(n) has no spaces at its end.
             let is_padded = |known: &Column| known.name == *column && known.kind == ColumnKind::Padded;
             let cast = if bound.columns().iter().any(is_padded) { "::text" } else { "" };
-            let (table, wanted) = (table_identifier(table), identifier(column) + cast);
-            let (by, key) = (identifier(by), identifier(key));
+            let table = table_identifier(table);
+            let wanted = identifier(column) + cast;
+            let by = identifier(by);
+            let key = identifier(key);
             if is_comparable {
                 lookups.push(format!("(SELECT k.{wanted} FROM {table} k WHERE k.{key} = t.{by})"));
             } else {

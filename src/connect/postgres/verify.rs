@@ -96,7 +96,8 @@ pub async fn verify<C: ConnectorApi>(
     mapping: &Arc<Mapping>,
     cluster: &C,
 ) -> Result<Comparison, ConnectorError> {
-    let (mut found, digests) = (Comparison::default(), Digests::default());
+    let mut found = Comparison::default();
+    let digests = Digests::default();
     let mut suspects: Option<Suspects> = None;
     for _ in 0..LOOKS {
         let mut reader = Connection::open(address, false).await?;
@@ -198,7 +199,8 @@ async fn compare<C: ConnectorApi>(
             if !look.is_wanted(digest) {
                 continue;
             }
-            let (given, stored) = (seen.remove(&digest), text_of_row(&row));
+            let given = seen.remove(&digest);
+            let stored = text_of_row(&row);
             if row.version <= look.begun && given != Some(look.digests.given(&stored)) {
                 note(digest, row.key, Some(stored));
             }

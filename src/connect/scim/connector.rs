@@ -109,7 +109,8 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
         let digest = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
         let (hold, opened) =
             SourceLease::open(cluster, &self.claim, digest, LINEAGE.to_owned(), relations(&self.mapping)).await?;
-        let (position, directory) = (ScimPosition::read(&opened.position), Directory::default());
+        let position = ScimPosition::read(&opened.position);
+        let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source(), &self.tables);
         let is_settled = opened.phase() == wire::ReconcilePhase::None;
         let mut session = Session { holder: self, hold, position, directory, leavers, is_settled, tell };
@@ -224,7 +225,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
     }
 
     fn operations(&mut self) -> Operations<'_> {
-        let (tables, base, version) = (&self.holder.tables, self.holder.server.base(), self.position.version + 1);
+        let tables = &self.holder.tables;
+        let base = self.holder.server.base();
+        let version = self.position.version + 1;
         Operations { directory: &mut self.directory, tables, base, version, now: Timestamp::now(), warning: None }
     }
 
@@ -240,7 +243,8 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             return Ok((self.unfinished(request, &error), None));
         }
         let mut operations = self.operations();
-        let (performed, warning) = (operations.perform(request), operations.warning);
+        let performed = operations.perform(request);
+        let warning = operations.warning;
         self.record(request, &performed, warning);
         let changed = self.directory.take_changed();
         let is_stored = performed.is_ok() && is_write(request);
@@ -250,10 +254,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         }
         // Also if nothing changed: only the cluster can tell that this directory is still the newest.
         let stored = self.store(changed).await?;
-        let suspended = match is_stored {
-            true => self.leavers.follow(&self.directory, id).await,
-            false => Ok(None),
-        };
+        let suspended = if is_stored { self.leavers.follow(&self.directory, id).await } else { Ok(None) };
         let suspended = match suspended {
             Ok(zookie) => zookie,
             Err(error) => return Ok((self.unfinished(request, &error), None)),
@@ -399,7 +400,10 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
 /// Divides changes into calls. Where they do not fit into one, the connector may die between two: so those that shut
 /// somebody out come first, no membership is stored without its group, and memberships stay together if they can.
 fn in_calls(changes: Vec<(&RowId, wire::RowChange)>) -> Vec<Vec<wire::RowChange>> {
-    let (mut resources, mut leaving, mut staying, mut gone) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut resources = Vec::new();
+    let mut leaving = Vec::new();
+    let mut staying = Vec::new();
+    let mut gone = Vec::new();
     for (row, change) in changes {
         let gives = matches!(&change.change, Some(row_change::Change::Gives(gives)) if !gives.relationships.is_empty());
         match (row, &change.change) {

@@ -21,9 +21,10 @@ pub(super) struct Resource {
 
 impl Resource {
     pub(super) fn kind(&self) -> ResourceKind {
-        match self.attributes["meta"]["resourceType"] == ResourceKind::Group.name() {
-            true => ResourceKind::Group,
-            false => ResourceKind::User,
+        if self.attributes["meta"]["resourceType"] == ResourceKind::Group.name() {
+            ResourceKind::Group
+        } else {
+            ResourceKind::User
         }
     }
 

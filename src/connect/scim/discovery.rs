@@ -23,7 +23,8 @@ pub(super) fn document(base: &str, endpoint: &str, id: Option<&str>) -> Option<S
         document["meta"] = json!({ "resourceType": kind, "location": location });
         document
     };
-    let (total, mut all) = (all.len(), all.into_iter().map(complete));
+    let total = all.len();
+    let mut all = all.into_iter().map(complete);
     match id {
         None => Some(ScimResponse::list(all.collect(), 1, total)),
         Some(id) => all.find(|document| document["id"] == id).map(ScimResponse::of),

@@ -132,7 +132,8 @@ impl Operator {
             return self == Self::Equal && value == wanted;
         };
         let fold = |text: &str| if attribute.value == ValueType::Text { text.to_lowercase() } else { text.to_owned() };
-        let (value, wanted) = (fold(value), fold(wanted));
+        let value = fold(value);
+        let wanted = fold(wanted);
         match self {
             Self::Equal => value == wanted,
             Self::Contains => value.contains(&wanted),
@@ -283,7 +284,8 @@ impl<'t> Parser<'t> {
         let unknown = |name: &str| FilterError::UnknownAttribute(shown(name));
         let mut names = self.names(word).into_iter();
         let mut attribute = names.next().and_then(|name| named(scope, name)).ok_or_else(|| unknown(word))?;
-        let (mut parents, mut part) = (Vec::new(), None);
+        let mut parents = Vec::new();
+        let mut part = None;
         for name in names {
             let inner = named(part.unwrap_or(attribute).parts(), name).ok_or_else(|| unknown(word))?;
             if attribute.is_list {

@@ -101,7 +101,7 @@ impl Operations<'_> {
             Method::PUT => self.write(kind, id, Draft::of(kind, &body(request)?)?)?,
             Method::PATCH => {
                 let members: Vec<&str> = self.directory.members(id).collect();
-                self.write(kind, id, Draft::patched(kind, (&resource.attributes, &members), &body(request)?)?)?;
+                self.write(kind, id, Draft::patched(kind, &resource.attributes, &members, &body(request)?)?)?;
             }
             _ => self.directory.confirm(id),
         }
@@ -153,9 +153,10 @@ impl Operations<'_> {
 
         let (added, unknown): (Vec<&str>, Vec<&str>) =
             draft.added.iter().map(String::as_str).partition(|member| self.directory.get(member).is_some());
-        let candidates: Vec<&str> = match draft.clears_members {
-            true => self.directory.members(id).collect(),
-            false => draft.removed.iter().map(String::as_str).collect(),
+        let candidates: Vec<&str> = if draft.clears_members {
+            self.directory.members(id).collect()
+        } else {
+            draft.removed.iter().map(String::as_str).collect()
         };
         let is_member = |member: &&str| self.directory.membership(id, member).is_some();
         let goes = |member: &&str| is_member(member) && !draft.added.contains(*member);
@@ -235,7 +236,8 @@ impl Operations<'_> {
     fn search(&mut self, kinds: &[ResourceKind], parameters: &Parameters) -> Result<ScimResponse, ScimError> {
         let start = parameters.number("startIndex")?.unwrap_or(1).max(1);
         let count = parameters.number("count")?.unwrap_or(USUAL_PAGE).min(PAGE);
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut errors = Vec::new();
         for kind in kinds {
             match field(&parameters.0, "filter").and_then(Value::as_str).map(|text| Filter::parse(*kind, text)) {
                 None => found.extend(self.directory.all(*kind).map(|(id, _)| id.to_owned())),
@@ -300,7 +302,8 @@ impl Operations<'_> {
                 .filter_map(|path| Some(Path::parse(kind, path).ok()?.names()))
                 .collect()
         };
-        let (excluded, mut wanted) = (names("excludedAttributes"), names("attributes"));
+        let excluded = names("excludedAttributes");
+        let mut wanted = names("attributes");
         let is_chosen = !parameters.paths("attributes").is_empty();
         let has_members =
             !excluded.contains(&vec!["members"]) && (!is_chosen || wanted.iter().any(|path| path[0] == "members"));
@@ -353,9 +356,10 @@ fn has_version(resource: &Resource, tags: &str) -> bool {
 
 /// Refuses a request that is meant for another version of `resource`.
 pub(super) fn check_version(resource: &Resource, request: &ScimRequest) -> Result<(), ScimError> {
-    match request.if_match.as_deref().is_none_or(|tags| has_version(resource, tags)) {
-        true => Ok(()),
-        false => Err(ScimError::new(StatusCode::PRECONDITION_FAILED, "it has changed since; read it again")),
+    if request.if_match.as_deref().is_none_or(|tags| has_version(resource, tags)) {
+        Ok(())
+    } else {
+        Err(ScimError::new(StatusCode::PRECONDITION_FAILED, "it has changed since; read it again"))
     }
 }
 

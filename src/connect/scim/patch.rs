@@ -48,7 +48,8 @@ impl Draft {
     /// Applies the operations of `request` to a resource with these attributes and members.
     pub(super) fn patched(
         kind: ResourceKind,
-        (attributes, members): (&Value, &[&str]),
+        attributes: &Value,
+        members: &[&str],
         request: &Value,
     ) -> Result<Self, ScimError> {
         let operations = field(request, "Operations").and_then(Value::as_array).filter(|all| all.len() <= OPERATIONS);
@@ -66,9 +67,10 @@ impl Draft {
 
     fn named(self, kind: ResourceKind, keyword: &'static str) -> Result<Self, ScimError> {
         let name = kind.name_attribute();
-        match self.attributes.contains_key(name) {
-            true => Ok(self),
-            false => Err(ScimError::invalid(keyword, format!("a {} needs a {name}", kind.name()))),
+        if self.attributes.contains_key(name) {
+            Ok(self)
+        } else {
+            Err(ScimError::invalid(keyword, format!("a {} needs a {name}", kind.name())))
         }
     }
 

@@ -43,7 +43,8 @@ pub fn describe(source: &wire::Source) -> Vec<String> {
     if source.lineage != LINEAGE {
         return Vec::new();
     }
-    let (name, position) = (&source.name, ScimPosition::read(&source.position));
+    let name = &source.name;
+    let position = ScimPosition::read(&source.position);
     let last = position.last_call.map_or("was never called".to_owned(), |call| format!("was last called at {call}"));
     let mut lines = vec![format!("source {name} {last}")];
     lines.extend(position.last_failure.map(|failure| format!("source {name} last had a problem at {failure}")));

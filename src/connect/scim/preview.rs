@@ -38,11 +38,14 @@ pub fn preview(tables: &ScimTables) -> Preview {
     let mut seen: Vec<TablePreview> = Vec::new();
     let mut notes = Vec::new();
     for (provider, user, mut group) in samples() {
-        let (member, id) = (new_id(), new_id());
+        let member = new_id();
+        let id = new_id();
         group["members"] = json!([{ "value": member }]);
         let requests = [("/Users", &member, user), ("/Groups", &id, group)];
         let errors = requests.map(|(path, new_id, body)| {
-            let (path, new_id, body) = (path.to_owned(), new_id.clone(), body.to_string().into());
+            let path = path.to_owned();
+            let new_id = new_id.clone();
+            let body = body.to_string().into();
             let request = ScimRequest { method: Method::POST, path, new_id, body, ..ScimRequest::default() };
             let now = Timestamp::now();
             let mut operations =

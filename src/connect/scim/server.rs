@@ -144,16 +144,19 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         let unusable = |error| ConnectorError::Setup(format!("cannot listen on {}: {error}", endpoint.listen));
         let port = EdgeListener::open(endpoint.listen, endpoint.certificate.clone(), true).await.map_err(unusable)?;
         let has_port = endpoint.advertise.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let address = match has_port {
-            true => endpoint.advertise.clone(),
-            false => format!("{}:{}", endpoint.advertise, port.address().map_err(unusable)?.port()),
+        let address = if has_port {
+            endpoint.advertise.clone()
+        } else {
+            format!("{}:{}", endpoint.advertise, port.address().map_err(unusable)?.port())
         };
         let scheme = if endpoint.certificate.is_some() { "https" } else { "http" };
         let origin =
             mapping.scim().and_then(|scim| scim.url.clone()).unwrap_or_else(|| format!("{scheme}://{address}"));
         let base = format!("{}{BASE}", origin.trim_end_matches('/').trim_end_matches(BASE));
         let awaits = mapping.scim().is_some_and(|scim| scim.await_enforced);
-        let (claim, is_holder, places) = (claim.clone(), watch::Sender::new(false), Semaphore::new(AT_ONCE));
+        let claim = claim.clone();
+        let is_holder = watch::Sender::new(false);
+        let places = Semaphore::new(AT_ONCE);
         Ok((
             Arc::new(Self {
                 cluster,
@@ -239,7 +242,8 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
 
     /// Tries until some connector has answered.
     async fn deliver(&self, head: &Parts, mut request: ScimRequest) -> Response<Body> {
-        let (deadline, is_passed_on) = (Instant::now() + TAKEOVER, head.headers.contains_key(NEW_ID));
+        let deadline = Instant::now() + TAKEOVER;
+        let is_passed_on = head.headers.contains_key(NEW_ID);
         loop {
             let is_holder = *self.is_holder.borrow();
             let attempt = async {

@@ -65,7 +65,8 @@ fn bind(mapping: &Mapping, table: &TableMapping) -> Result<BoundTable, Vec<Probl
     let columns = columns.ok_or_else(|| refuse(format!("SCIM has no table {name}; use users, groups or members")))?;
     let bound = mapping.bind(table, &columns)?;
     for lookup in bound.lookups() {
-        let (by, other) = (columns[lookup.by].name.as_str(), lookup.table.name.as_str());
+        let by = columns[lookup.by].name.as_str();
+        let other = lookup.table.name.as_str();
         if !REFERENCES.contains(&(name, by, other)) {
             return Err(refuse(format!(
                 "{by} is not the id of a row of {other}; members can look up id -> groups, subgroup -> groups and \
@@ -83,7 +84,8 @@ fn table_name(name: &str) -> TableName {
 impl ScimTables {
     /// Checks a mapping against the tables of SCIM.
     pub fn bind(mapping: &Mapping) -> Result<Self, Vec<Problem>> {
-        let (mut tables, mut problems) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut problems = Vec::new();
         let mut bound = |table| bind(mapping, table).map_err(|more| problems.extend(more)).ok();
         tables.extend(mapping.tables().iter().filter_map(&mut bound));
         let suspended = mapping.scim().and_then(|scim| scim.suspend.as_ref()).and_then(bound);

@@ -58,8 +58,10 @@ impl Provider {
 
     fn perform(&mut self, request: &ScimRequest) -> ScimResponse {
         self.version += 1;
-        let (directory, tables, version, now) =
-            (&mut self.directory, &self.tables, self.version, jiff::Timestamp::now());
+        let directory = &mut self.directory;
+        let tables = &self.tables;
+        let version = self.version;
+        let now = jiff::Timestamp::now();
         let response = Operations { directory, tables, base: "/v2", version, now, warning: None }.perform(request);
         let changed = self.directory.take_changed();
         assert!(response.is_ok() || changed.is_empty(), "{response:?} changed {changed:?}");

@@ -121,7 +121,8 @@ fn filled() -> World {
         writer.load(Revision::new(1), tuple).expect("there are numbers for them");
     }
     writer.pack();
-    let (took, size) = (begin.elapsed(), writer.size());
+    let took = begin.elapsed();
+    let size = writer.size();
     let each = |bytes: usize| bytes as f64 / size.relationships as f64;
     println!(
         "{} relationships, {} ids: {:.1} bytes each, {:.1} with ids and their texts",
@@ -200,19 +201,24 @@ fn benches(criterion: &mut Criterion) {
     group.bench_function("probe, again", |b| {
         b.iter(|| assert!(view.lookup(again.next().expect("it never ends")).expect("it is held").is_some()));
     });
-    let (mut again, may_view) = (few.iter().cycle(), relation("view"));
+    let mut again = few.iter().cycle();
+    let may_view = relation("view");
     group.bench_function("check, again", |b| {
         b.iter(|| {
             let (document, who) = again.next().expect("it never ends");
             assert!(decide(document, &may_view, who));
         });
     });
-    let (hung, deep, may_view) = (object("doc", "hung"), subject("user", "deep", ""), relation("view"));
+    let hung = object("doc", "hung");
+    let deep = subject("user", "deep", "");
+    let may_view = relation("view");
     group.bench_function("check, one of 81 groups", |b| {
         b.iter(|| assert!(decide(black_box(&hung), &may_view, &deep)));
     });
     // As an edge answers within a process: under a lease, which is checked before and after.
-    let (point, hour, begun) = (EnforcementPoint::new(), Duration::from_secs(3600), Instant::now());
+    let point = EnforcementPoint::new();
+    let hour = Duration::from_secs(3600);
+    let begun = Instant::now();
     point.advance(1);
     point.registered(1, hour);
     point.granted(point.renew(Duration::ZERO), Duration::ZERO);
@@ -232,7 +238,8 @@ fn benches(criterion: &mut Criterion) {
     group.bench_function("write of one", |b| {
         b.iter(|| {
             world.at += 1;
-            let (number, at) = (world.at / 2 * 7_919 % DOCUMENTS, Revision::new(world.at));
+            let number = world.at / 2 * 7_919 % DOCUMENTS;
+            let at = Revision::new(world.at);
             let written = tuple(document(number), "viewer", viewer(number, 3, 1));
             if world.at.is_multiple_of(2) {
                 world.writer.put(at, &written).expect("there are numbers for them");
@@ -251,8 +258,8 @@ fn resources(plan: &Plan, view: &dyn TupleReader) -> u64 {
         permission: relation("view"),
         subject: subject("user", "many", ""),
     };
-    let (check_context, begun) =
-        (CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new()), TimestampMs(1));
+    let check_context = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
+    let begun = TimestampMs(1);
     let mut lookup = ResourceLookup::new(plan, question, check_context, begun, 0, LookupBudget::default())
         .expect("a valid question");
     let mut found = 0;

@@ -75,7 +75,9 @@ impl Caveat {
         }
         let checked = check(&parse(expression)?, parameters, dialect)?;
         let CheckedExpr { node, unused, bad_pattern, unreadable, pattern_bytes } = checked;
-        let (name, parameters, expression) = (name.clone(), parameters.clone(), expression.to_owned());
+        let name = name.clone();
+        let parameters = parameters.clone();
+        let expression = expression.to_owned();
         Ok(Self { name, parameters, expression, dialect, node, unused, bad_pattern, unreadable, pattern_bytes })
     }
 
@@ -206,7 +208,8 @@ impl Caveat {
     }
 
     fn run(&self, values: &[Option<Value>], steps: &mut u64) -> Result<CaveatOutcome, EvaluationError> {
-        let (kind, caveat) = (self.dialect.noun(), || self.name.to_string());
+        let kind = self.dialect.noun();
+        let caveat = || self.name.to_string();
         let granted = MAX_STEPS.min(*steps);
         let mut evaluator = Evaluator::new(values, granted);
         // Reading the values counts as work, too.

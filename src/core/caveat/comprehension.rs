@@ -57,7 +57,8 @@ impl Evaluator<'_> {
         condition: Option<&Node>,
         transform: Option<&Node>,
     ) -> Result<Vec<Value>, Stop> {
-        let (mut needed, mut collected) = (MissingParameters::default(), Vec::new());
+        let mut needed = MissingParameters::default();
+        let mut collected = Vec::new();
         for element in elements {
             self.locals.push(element);
             let step = self.collect_one(condition, transform, &mut needed);

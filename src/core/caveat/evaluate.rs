@@ -332,7 +332,8 @@ pub(super) fn decides(so_far: &EvaluationResult, settles: bool) -> bool {
 
 /// Combines two operands of a chain. The value `settles` has precedence, then missing parameters, then failures.
 pub(super) fn either(left: EvaluationResult, right: EvaluationResult, settles: bool) -> EvaluationResult {
-    let (left, right) = (bool_or_failure(left), bool_or_failure(right));
+    let left = bool_or_failure(left);
+    let right = bool_or_failure(right);
     if decides(&left, settles) {
         return left;
     }

@@ -611,7 +611,8 @@ mod tests {
     #[test]
     fn what_is_large_costs_much_or_is_refused() {
         assert!(Pattern::compile("^[\\pL\\pN ]{1,200}$", Pattern::MAX_COMPUTED_BYTES).is_err());
-        let (plain, repeated) = (compile("^ab$").unwrap(), compile("((a{10}){10}){10}|(b{500}){2}").unwrap());
+        let plain = compile("^ab$").unwrap();
+        let repeated = compile("((a{10}){10}){10}|(b{500}){2}").unwrap();
         assert!(plain.cost(100) < 200, "{}", plain.cost(100));
         assert!(repeated.cost(100) > 20_000, "{}", repeated.cost(100));
         assert_eq!(plain.program_bytes(), SMALLEST_PROGRAM_BYTES);

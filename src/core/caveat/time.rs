@@ -42,7 +42,9 @@ impl Timestamp {
             i8::try_from(digits(&date[5..7])?).ok()?,
             i8::try_from(digits(&date[8..])?).ok()?,
         );
-        let (hour, minute, second) = (digits(hour)?, digits(&rest[..2])?, digits(&rest[3..5])?);
+        let hour = digits(hour)?;
+        let minute = digits(&rest[..2])?;
+        let second = digits(&rest[3..5])?;
         if hour > 23 || minute > 59 || second > 59 {
             return None;
         }
@@ -141,7 +143,9 @@ impl Timestamp {
 impl std::fmt::Display for Timestamp {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Some(civil) = self.civil(self.offset_seconds) else { return Err(std::fmt::Error) };
-        let (year, month, day) = (civil.year(), civil.month(), civil.day());
+        let year = civil.year();
+        let month = civil.month();
+        let day = civil.day();
         write!(f, "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}", civil.hour(), civil.minute(), civil.second())?;
         let fraction = format!("{:09}", civil.subsec_nanosecond());
         let fraction = fraction.trim_end_matches('0');
@@ -172,7 +176,8 @@ fn parse_offset(text: &str) -> Option<i32> {
         [b'-', _, _, b':', _, _] => -1,
         _ => return None,
     };
-    let (hours, minutes) = (digits(&text[1..3])?, digits(&text[4..6])?);
+    let hours = digits(&text[1..3])?;
+    let minutes = digits(&text[4..6])?;
     (hours <= 24 && minutes <= 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
@@ -230,7 +235,8 @@ fn duration_part(text: &str) -> Option<(i128, &str)> {
 
 /// Writes a duration in seconds: `5400s`, `-0.5s`.
 pub(super) fn duration_text(nanos: i64) -> String {
-    let (sign, magnitude) = (if nanos < 0 { "-" } else { "" }, i128::from(nanos).abs());
+    let sign = if nanos < 0 { "-" } else { "" };
+    let magnitude = i128::from(nanos).abs();
     let fraction = format!("{:09}", magnitude % NANOS_PER_SECOND);
     let fraction = fraction.trim_end_matches('0');
     let point = if fraction.is_empty() { "" } else { "." };

@@ -226,7 +226,8 @@ impl Checker<'_> {
 
     fn map(&mut self, entries: &[Entry]) -> TypeCheckResult {
         let mut nodes = Vec::new();
-        let (mut keys, mut values) = (Type::Free, Type::Free);
+        let mut keys = Type::Free;
+        let mut values = Type::Free;
         for Entry { key, value, optional } in entries {
             let at = key.at;
             self.marked(*optional, at)?;

@@ -87,7 +87,7 @@ impl LeaseTable {
         if SafetyRule::GrantByMajority.holds() && asked.is_none_or(|asked| asked < arrived) {
             return false;
         }
-        let Some(known) = self.registered((instance, at)).filter(|known| !known.given_up) else { return false };
+        let Some(known) = self.registered(instance, at).filter(|known| !known.given_up) else { return false };
         known.renewed = known.renewed.max(Some(arrived));
         true
     }
@@ -117,19 +117,19 @@ impl LeaseTable {
 
     /// Stops granting renewals for this registration in this term, since the entry that fences it is on its way.
     pub fn give_up(&mut self, (instance, at): (u64, u64)) {
-        if let Some(known) = self.registered((instance, at)) {
+        if let Some(known) = self.registered(instance, at) {
             known.given_up = true;
         }
     }
 
     /// Undoes [`LeaseTable::give_up`], once it is certain that the entry entered no log.
     pub fn keep(&mut self, (instance, at): (u64, u64)) {
-        if let Some(known) = self.registered((instance, at)) {
+        if let Some(known) = self.registered(instance, at) {
             known.given_up = false;
         }
     }
 
-    fn registered(&mut self, (instance, at): (u64, u64)) -> Option<&mut PointLease> {
+    fn registered(&mut self, instance: u64, at: u64) -> Option<&mut PointLease> {
         self.points.get_mut(&instance).filter(|known| known.at == at)
     }
 
@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_write_waits_for_a_point_until_it_confirms_or_can_allow_nothing() {
-        let (mut leases, one) = (LeaseTable::default(), point(1, 5));
+        let mut leases = LeaseTable::default();
+        let one = point(1, 5);
         leases.follow(2, [one], at(1000));
         assert_eq!(leases.readiness(one, 5, at(1000)), PointReadiness::Decides, "it was registered later");
         assert_eq!(
@@ -187,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_renewal_is_granted_by_who_leads_and_only_to_who_is_registered() {
-        let (mut leases, one) = (LeaseTable::default(), point(1, 5));
+        let mut leases = LeaseTable::default();
+        let one = point(1, 5);
         leases.follow(2, [one], at(0));
         assert!(!leases.grant((1, 5), at(10), None), "no majority said so");
         assert!(!leases.grant((1, 5), at(10), Some(at(9))), "it said so before");
@@ -207,7 +209,8 @@ mod tests {
 
     #[test]
     fn nothing_of_an_earlier_term_counts() {
-        let (mut leases, one) = (LeaseTable::default(), point(1, 5));
+        let mut leases = LeaseTable::default();
+        let one = point(1, 5);
         leases.follow(2, [one], at(0));
         leases.give_up((1, 5));
         assert_eq!(leases.readiness(one, 6, at(9000)), PointReadiness::Silent);

@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn an_index_is_confirmed_when_the_last_older_check_has_ended() {
         let point = leased();
-        let (first, second) = (point.begin(at(200)), point.begin(at(200)));
+        let first = point.begin(at(200));
+        let second = point.begin(at(200));
         point.advance(9);
         let third = point.begin(at(200)).expect("leased");
         point.advance(12);

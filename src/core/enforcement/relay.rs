@@ -62,7 +62,7 @@ impl Relay {
 
     /// Whether a point is registered by this entry.
     #[must_use]
-    pub fn is_registered(&self, (instance, at): (u64, u64)) -> bool {
+    pub fn is_registered(&self, instance: u64, at: u64) -> bool {
         self.registered_at(instance) == Some(at)
     }
 
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(relay.confirmed(9, at(5089)), 8);
         assert!(!relay.is_alone(at(5089)));
         assert_eq!(relay.confirmed(9, at(5090)), 9, "it was silent for longer than any lease");
-        assert_eq!((relay.grant((2, 8), at(2500), at(5100)), relay.is_registered((2, 8))), (None, false));
+        assert_eq!((relay.grant((2, 8), at(2500), at(5100)), relay.is_registered(2, 8)), (None, false));
         assert!(relay.is_alone(at(5090)));
     }
 
@@ -165,9 +165,9 @@ mod tests {
         relay.register(1, 7, LEASE, at(0));
         assert_eq!(relay.grant((1, 7), Duration::ZERO, at(1)), None, "there is no lease to share");
         relay.registered(7);
-        assert!(relay.is_registered((1, 7)), "it was said twice");
+        assert!(relay.is_registered(1, 7), "it was said twice");
         relay.registered(12);
-        assert_eq!((relay.is_registered((1, 7)), relay.grant((1, 7), at(2500), at(2))), (false, None));
+        assert_eq!((relay.is_registered(1, 7), relay.grant((1, 7), at(2500), at(2))), (false, None));
         assert_eq!(relay.register(1, 9, LEASE, at(3)), Some(12));
         relay.forget(1, at(4));
         assert!(relay.is_empty() && relay.is_alone(at(4)));

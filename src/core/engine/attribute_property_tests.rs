@@ -107,7 +107,8 @@ enum Given {
 /// What a call gives, without the code that reads values or evaluates caveats; `None` if it is unknown.
 pub(super) fn reference_call(
     call: &Call,
-    (object, subject): (&ObjectRef, &SubjectRef),
+    object: &ObjectRef,
+    subject: &SubjectRef,
     tuples: &[(TupleKey, TupleVerdict)],
     context: &RawContext,
 ) -> Option<TupleVerdict> {

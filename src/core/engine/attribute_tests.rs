@@ -57,7 +57,8 @@ fn schema(top: &str) -> Schema {
 
 fn bench_with(top: &str, more: &[String]) -> Fixture {
     let tuples = DATA.into_iter().chain(more.iter().map(String::as_str)).map(qualified);
-    let (check_context, budget) = (CheckContext::default(), Budget::default());
+    let check_context = CheckContext::default();
+    let budget = Budget::default();
     Fixture { plan: Plan::new(Arc::new(schema(top))), view: stored(tuples), check_context, budget }
 }
 
@@ -72,9 +73,11 @@ fn who(bench: &Fixture, doc: &str) -> String {
 }
 
 fn documents(bench: &Fixture, user: &str) -> Result<String, LookupError> {
-    let (resource_type, permission) = (type_name("doc"), relation_name("top"));
+    let resource_type = type_name("doc");
+    let permission = relation_name("top");
     let question = ResourceQuestion { resource_type, permission, subject: subject(&format!("user:{user}")) };
-    let (context, bounds) = (bench.check_context.clone(), LookupBudget::default());
+    let context = bench.check_context.clone();
+    let bounds = LookupBudget::default();
     let mut lookup = ResourceLookup::new(&bench.plan, question, context, bench.check_context.now, 0, bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX)? {
@@ -85,7 +88,8 @@ fn documents(bench: &Fixture, user: &str) -> Result<String, LookupError> {
 }
 
 fn users(bench: &Fixture, doc: &str) -> Result<String, LookupError> {
-    let (resource, permission) = (object(&format!("doc:{doc}")), relation_name("top"));
+    let resource = object(&format!("doc:{doc}"));
+    let permission = relation_name("top");
     let question = SubjectQuestion { resource, permission, subject_type: type_name("user"), subject_relation: None };
     let mut lookup = SubjectLookup::new(&bench.plan, question, bench.check_context.clone(), LookupBudget::default())?;
     let mut all = Vec::new();
@@ -223,10 +227,12 @@ fn a_list_reads_the_attributes_of_its_subject_once() {
 #[test]
 fn an_explanation_names_the_values() {
     let explained = |top: &str, question: &str| {
-        let (bench, key) = (bench(top), tuple(question));
+        let bench = bench(top);
+        let key = tuple(question);
         let context = bench.check_context.context.clone();
         let item = CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context };
-        let (now, room) = (bench.check_context.now, ExplanationLimits { nodes: 100, bytes: 1 << 20 });
+        let now = bench.check_context.now;
+        let room = ExplanationLimits { nodes: 100, bytes: 1 << 20 };
         let (_, explanation) =
             explain(&bench.plan, &*bench.view, &item, now, &SuspendedSubjects::NONE, &bench.budget, room).unwrap();
         let mut text = String::new();
@@ -252,7 +258,8 @@ fn an_explanation_names_the_values() {
 fn a_tree_leaves_calls_out() {
     let tree = |top: &str| {
         let bench = bench(top);
-        let (now, waiter) = (bench.check_context.now, CancelToken::default());
+        let now = bench.check_context.now;
+        let waiter = CancelToken::default();
         expand(
             &bench.plan,
             &*bench.view,

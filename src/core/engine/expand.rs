@@ -176,7 +176,8 @@ impl<'a> Expansion<'a> {
                 self.leaf(vec![SubjectRef::direct(object)])
             }
             Rewrite::Written => {
-                let ((object, name), plan) = (self.here().clone(), self.plan);
+                let (object, name) = self.here().clone();
+                let plan = self.plan;
                 let member = plan.schema().member(object.object_type.as_str(), name.as_str());
                 let subjects = match member.and_then(Member::written) {
                     Some(relation) => self.subjects(&object, &name, relation)?,
@@ -232,7 +233,9 @@ impl<'a> Expansion<'a> {
             return false;
         }
         let object_type = self.here().0.object_type.as_str();
-        let (mut open, mut seen, mut has_call) = (operand.leaves(), HashSet::new(), false);
+        let mut open = operand.leaves();
+        let mut seen = HashSet::new();
+        let mut has_call = false;
         while let Some(leaf) = open.pop() {
             if let Rewrite::Computed(name) = leaf
                 && let Some(Member::Permission(permission)) = self.plan.schema().member(object_type, name.as_str())
@@ -282,17 +285,19 @@ impl<'a> Expansion<'a> {
         relation: &Relation,
     ) -> Result<Vec<SubjectRef>, ExpandError> {
         let plan = self.plan;
-        let (now, takes_away) = (self.now, self.takes_away && !plan.ignores_strangers());
+        let now = self.now;
+        let takes_away = self.takes_away && !plan.ignores_strangers();
         let is_exact = plan.is_beside() || plan.ignores_strangers();
         // Under a schema version that is not active, a relationship that it does not accept grants nothing, but still
         // excludes.
-        let counts = |kind: &AllowedSubject, row: SubjectRow<'_>| match is_exact {
-            false => relation.allows(kind),
-            true => {
+        let counts = |kind: &AllowedSubject, row: SubjectRow<'_>| {
+            if is_exact {
                 let covers = |allowed: &TypeRestriction| {
                     allowed.covers(row.subject_type, row.subject_id, row.subject_relation, row.qualifiers)
                 };
                 takes_away || relation.allowed.iter().any(covers) && !plan.schema().is_void(row.qualifiers)
+            } else {
+                relation.allows(kind)
             }
         };
         let mut subjects = Vec::new();

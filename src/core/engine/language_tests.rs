@@ -133,10 +133,13 @@ fn agree(openfga: &[Option<Decision>], spicedb: &[Option<Decision>]) -> bool {
 
 /// All decisions: each user on each relation of each folder.
 fn decisions(plan: &Plan, tuples: Vec<Tuple>) -> Vec<Option<Decision>> {
-    let (view, budget, check_context) = (stored(tuples), Budget::default(), CheckContext::default());
+    let view = stored(tuples);
+    let budget = Budget::default();
+    let check_context = CheckContext::default();
     let mut decisions = Vec::new();
     for (folder, relation) in FOLDERS.iter().flat_map(|folder| RELATIONS.map(|relation| (folder, relation))) {
-        let (resource, relation) = (ObjectRef::kept("folder", folder).unwrap(), RelationName::kept(relation).unwrap());
+        let resource = ObjectRef::kept("folder", folder).unwrap();
+        let relation = RelationName::kept(relation).unwrap();
         for user in USERS {
             let user = SubjectRef::kept("user", user, "").unwrap();
             let asked = check(plan, &*view, &resource, &relation, &user, &check_context, &budget);
@@ -172,8 +175,10 @@ proptest! {
         for tuple in of(true) {
             prop_assert!(model.check_tuple(&tuple).is_ok(), "{}\n{}", tuple.key, fga);
         }
-        let (theirs, ours) = (Plan::new(Arc::new(model)), Plan::new(Arc::new(schema)));
-        let (theirs, ours) = (decisions(&theirs, of(true)), decisions(&ours, of(false)));
+        let theirs = Plan::new(Arc::new(model));
+let ours = Plan::new(Arc::new(schema));
+        let theirs = decisions(&theirs, of(true));
+let ours = decisions(&ours, of(false));
         prop_assert!(agree(&theirs, &ours), "{:?}\n{:?}\n{}\n{}\n{:?}", theirs, ours, fga, zed, of(true));
     }
 }
@@ -184,7 +189,9 @@ fn decide(model: &str, tuples: &[&str], question: &str, request: &str) -> String
     let schema = openfga::parse(model).unwrap_or_else(|error| panic!("{error}"));
     let key = |text: &str| {
         let mut words = text.splitn(3, ' ');
-        let (object, relation, user) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap());
+        let object = words.next().unwrap();
+        let relation = words.next().unwrap();
+        let user = words.next().unwrap();
         let (of, id) = object.split_once(':').unwrap();
         let (user, userset) = user.split_once('#').unwrap_or((user, ""));
         let (user_type, user_id) = user.split_once(':').unwrap();

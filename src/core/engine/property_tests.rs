@@ -160,7 +160,8 @@ fn rewrite(raw: &RawRewrite, members: &[&str]) -> Rewrite {
 }
 
 pub(super) fn schema(case: &RawCase) -> Schema {
-    let (mut relations, mut rewrites) = (case.allowed.iter(), case.rewrites.iter());
+    let mut relations = case.allowed.iter();
+    let mut rewrites = case.rewrites.iter();
     let mut definitions = BTreeMap::new();
     for (name, names) in TYPES {
         let mut members = BTreeMap::new();
@@ -389,7 +390,8 @@ pub(super) fn compare(
 ) -> Result<(), String> {
     let (reference, items) = asked(schema, tuples, &given);
     let (elsewhere, others) = asked(schema, tuples, &(None, None));
-    let (plan, budget) = (schema.plan(), Budget::default());
+    let plan = schema.plan();
+    let budget = Budget::default();
     let alone = |item: &CheckItem| {
         let check_context = CheckContext::without_suspensions(NOW, item.context.clone());
         check(&plan, view, &item.resource, &item.permission, &item.subject, &check_context, &budget)
@@ -460,7 +462,8 @@ pub(super) fn failed(
         let strange = if asked.strange.contains(key) { " not accepted" } else { "" };
         format!("{key} {:?}{strange}", qualifiers(raw))
     });
-    let (schema, shown) = (&asked.schema.definitions, shown.collect::<Vec<_>>());
+    let schema = &asked.schema.definitions;
+    let shown = shown.collect::<Vec<_>>();
     TestCaseError::fail(format!("{place}: {error}\n{schema:#?}\n{shown:#?}"))
 }
 
@@ -547,7 +550,8 @@ impl QueriedSchema {
                 allowed.expires = *expires;
             }
         }
-        let (mut current, mut strange) = (schema.clone(), BTreeSet::new());
+        let mut current = schema.clone();
+        let mut strange = BTreeSet::new();
         for (key, raw) in tuples {
             let Qualifiers { caveat, expires_at } = qualifiers(raw);
             let caveat = caveat.map(|caveat| CaveatName::new(&caveat.name).unwrap());
@@ -579,7 +583,7 @@ impl QueriedSchema {
         let is_there = |(key, _): &&(TupleKey, TupleVerdict)| beside.is_some() || !self.strange.contains(key);
         let tuples: Vec<(TupleKey, TupleVerdict)> = tuples.iter().filter(is_there).cloned().collect();
         ReferenceEvaluator::new(&self.schema, &tuples, universe, beside, &|call, object, subject| {
-            reference_call(call, (object, subject), &tuples, given)
+            reference_call(call, object, subject, &tuples, given)
         })
     }
 }
@@ -644,7 +648,8 @@ pub(super) fn holds((caveat, expires): &RawQualifiers, asked: &RawContext) -> Op
 
 /// Each relationship as stored, as sent with the question, or both, where the stored one has other qualifiers.
 fn overlaid(tuples: &BTreeMap<TupleKey, RawQualifiers>, from: &[u8]) -> Arc<dyn TupleReader> {
-    let (mut below, mut above) = (Vec::new(), Vec::new());
+    let mut below = Vec::new();
+    let mut above = Vec::new();
     for ((key, raw), place) in tuples.iter().zip(from.iter().cycle()) {
         let tuple = Tuple { key: key.clone(), qualifiers: qualifiers(raw) };
         match place % 3 {
@@ -657,9 +662,10 @@ fn overlaid(tuples: &BTreeMap<TupleKey, RawQualifiers>, from: &[u8]) -> Arc<dyn 
             }
         }
     }
-    let below: Box<dyn TupleReader> = match from[0].is_multiple_of(2) {
-        true => Box::new(memory_view(below)),
-        false => Box::new(graph_view(RelationSet::all(), below)),
+    let below: Box<dyn TupleReader> = if from[0].is_multiple_of(2) {
+        Box::new(memory_view(below))
+    } else {
+        Box::new(graph_view(RelationSet::all(), below))
     };
     Arc::new(OverlayReader::new(below, Revision::new(1), above))
 }
@@ -755,7 +761,9 @@ pub(super) fn compare_scoped(
     given: &RawContext,
 ) -> Result<(), TestCaseError> {
     let all = || tuples.iter().map(|(key, raw)| Tuple { key: key.clone(), qualifiers: qualifiers(raw) });
-    let (plan, whole, budget) = (Plan::new(Arc::clone(&schema)), in_graph(all()), Budget::default());
+    let plan = Plan::new(Arc::clone(&schema));
+    let whole = in_graph(all());
+    let budget = Budget::default();
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
     let asked = context(&context_json(given));
     let items = questions(&schema, &universe, &asked);
@@ -767,7 +775,8 @@ pub(super) fn compare_scoped(
             let part = graph_view(RelationSet::Only(relations), all());
             for item in items.iter().filter(|item| question.covers(&item.resource.object_type, &item.permission)) {
                 let ask = |view: &dyn TupleReader| {
-                    let (resource, permission) = (&item.resource, &item.permission);
+                    let resource = &item.resource;
+                    let permission = &item.permission;
                     check(&plan, view, resource, permission, &item.subject, &asking.check_context, &budget)
                 };
                 prop_assert_eq!(format!("{:?}", ask(&part)), format!("{:?}", ask(&*whole)), "{:?}", item);

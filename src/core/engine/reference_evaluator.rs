@@ -91,7 +91,8 @@ impl ReferenceEvaluator {
             let greatest = world.grow(&least);
             let next = world.grow(&greatest);
             if next == least {
-                let (unstratified, names) = (world.unstratified(), world.names(&least));
+                let unstratified = world.unstratified();
+                let names = world.names(&least);
                 return Self { least, greatest, names, unstratified };
             }
             least = next;
@@ -146,7 +147,8 @@ type Origins = BTreeMap<(TypeName, RelationName), RelationName>;
 
 /// Gives the right side of every exclusion a permission of its own, so that negation applies to names only.
 fn with_named_right_sides(schema: &Schema) -> (Schema, Origins) {
-    let (mut definitions, mut origins) = (BTreeMap::new(), Origins::new());
+    let mut definitions = BTreeMap::new();
+    let mut origins = Origins::new();
     for (name, definition) in &schema.definitions {
         let mut members = definition.members.clone();
         // Only calls read them.
@@ -164,7 +166,8 @@ fn with_named_right_sides(schema: &Schema) -> (Schema, Origins) {
         members.extend(fresh);
         definitions.insert(name.clone(), Definition { name: name.clone(), members });
     }
-    let (caveats, everyone) = (schema.caveats.clone(), schema.everyone);
+    let caveats = schema.caveats.clone();
+    let everyone = schema.everyone;
     (Schema { definitions, caveats, everyone, ..Schema::default() }, origins)
 }
 

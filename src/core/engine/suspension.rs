@@ -80,7 +80,9 @@ pub(super) fn exclude_from_list(
 /// Puts `tree` under an exclusion of the suspended subjects that it names, or that its wildcards stand for. A tree
 /// without any stays as it is.
 pub(super) fn exclude_from_tree(suspended: &SuspendedSubjects, tree: ExpandedTree) -> Result<ExpandedTree, CheckError> {
-    let (mut open, mut excluded, mut wildcards) = (vec![&tree], BTreeSet::new(), BTreeSet::new());
+    let mut open = vec![&tree];
+    let mut excluded = BTreeSet::new();
+    let mut wildcards = BTreeSet::new();
     while let Some(node) = open.pop() {
         match &node.body {
             ExpandedBody::Union(nodes) | ExpandedBody::Intersection(nodes) | ExpandedBody::Exclusion(nodes) => {
@@ -103,7 +105,8 @@ pub(super) fn exclude_from_tree(suspended: &SuspendedSubjects, tree: ExpandedTre
     if excluded.is_empty() {
         return Ok(tree);
     }
-    let (object, relation) = (tree.object.clone(), tree.relation.clone());
+    let object = tree.object.clone();
+    let relation = tree.relation.clone();
     let node = |body| ExpandedTree { object: object.clone(), relation: relation.clone(), body };
     let leaf = node(ExpandedBody::Subjects(excluded.into_iter().map(SubjectRef::direct).collect()));
     Ok(node(ExpandedBody::Exclusion(vec![tree, leaf])))
@@ -169,7 +172,8 @@ mod tests {
             permission: relation_name("view"),
             subject: subject(asked),
         };
-        let (context, bounds) = (fixture.check_context.clone(), LookupBudget::default());
+        let context = fixture.check_context.clone();
+        let bounds = LookupBudget::default();
         let mut lookup = ResourceLookup::new(&fixture.plan, question, context, TimestampMs(0), 0, bounds)?;
         let mut ids = Vec::new();
         while let Some(found) = lookup.next_batch(&fixture.plan, &*fixture.view, &BatchContext::default(), 10)? {
@@ -181,7 +185,8 @@ mod tests {
 
     /// The users who view a document, each followed by those that it does not stand for.
     fn users(fixture: &Fixture, document: &str) -> Result<Vec<String>, LookupError> {
-        let (resource, permission) = (object(document), relation_name("view"));
+        let resource = object(document);
+        let permission = relation_name("view");
         let question =
             SubjectQuestion { resource, permission, subject_type: type_name("user"), subject_relation: None };
         let mut lookup =
@@ -229,10 +234,13 @@ mod tests {
     fn a_tree_excludes_the_suspended_that_it_would_include() {
         let fixture = suspended();
         let tree = |document: &str, suspended: &SuspendedSubjects| {
-            let (resource, view, waiter) = (object(document), relation_name("view"), CancelToken::default());
+            let resource = object(document);
+            let view = relation_name("view");
+            let waiter = CancelToken::default();
             expand(&fixture.plan, &*fixture.view, &resource, &view, TimestampMs(0), suspended, &waiter).unwrap()
         };
-        let (none, some) = (&SuspendedSubjects::NONE, &fixture.check_context.suspended);
+        let none = &SuspendedSubjects::NONE;
+        let some = &fixture.check_context.suspended;
         assert_eq!(tree("doc:own", some), tree("doc:own", none));
         for (document, excluded) in [("doc:plan", &["user:tom"][..]), ("doc:open", &["user:eve", "user:tom"])] {
             let ExpandedBody::Exclusion(sides) = tree(document, some).body else { panic!("{document}") };
@@ -244,9 +252,12 @@ mod tests {
     #[test]
     fn an_explanation_says_since_when() {
         let fixture = suspended();
-        let (resource, permission, context) = (object("doc:plan"), relation_name("view"), Default::default());
+        let resource = object("doc:plan");
+        let permission = relation_name("view");
+        let context = Default::default();
         let item = CheckItem { resource, permission, subject: subject("user:tom"), context };
-        let (now, room) = (TimestampMs(0), ExplanationLimits { nodes: 10, bytes: 1000 });
+        let now = TimestampMs(0);
+        let room = ExplanationLimits { nodes: 10, bytes: 1000 };
         let suspended = &fixture.check_context.suspended;
         let (outcome, why) =
             explain(&fixture.plan, &*fixture.view, &item, now, suspended, &fixture.budget, room).unwrap();

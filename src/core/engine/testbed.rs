@@ -202,7 +202,8 @@ pub(super) fn memory_view(tuples: impl IntoIterator<Item = Tuple>) -> MemoryView
 
 /// A graph that holds the relations of `scope`.
 pub(super) fn graph_view(scope: RelationSet, tuples: impl IntoIterator<Item = Tuple>) -> GraphView {
-    let (at, reached) = (Revision::new(1), GraphRevision::default());
+    let at = Revision::new(1);
+    let reached = GraphRevision::default();
     let mut writer = GraphWriter::new(scope, reached.clone());
     for tuple in tuples {
         writer.put(at, &tuple).unwrap();

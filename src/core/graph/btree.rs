@@ -571,7 +571,8 @@ impl EntryOrder<'_> {
                 return self.texts(a.with, b.with);
             }
             // Both are of one resource's relation, since all entries in a subject's group have one kind.
-            let (of_a, of_b) = (self.kinds.get(a.kind), self.kinds.get(b.kind));
+            let of_a = self.kinds.get(a.kind);
+            let of_b = self.kinds.get(b.kind);
             of_a.subject_type
                 .cmp(&of_b.subject_type)
                 .then_with(|| self.texts(a.with, b.with))

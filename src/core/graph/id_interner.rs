@@ -39,7 +39,8 @@ impl Texts {
 
     /// The row, the piece in the row, and the position in the piece.
     fn place(id: Id) -> (usize, usize, usize) {
-        let (piece, place) = (id.0 as usize / IDS_PER_CHUNK, id.0 as usize % IDS_PER_CHUNK);
+        let piece = id.0 as usize / IDS_PER_CHUNK;
+        let place = id.0 as usize % IDS_PER_CHUNK;
         let row = (piece / FIRST_ROW + 1).ilog2() as usize;
         (row, piece - FIRST_ROW * ((1 << row) - 1), place)
     }
@@ -84,7 +85,8 @@ impl Slots {
 
     /// The slots in the order in which a hash is searched. Only its upper half is needed.
     fn probe(&self, hash: u64) -> impl Iterator<Item = usize> {
-        let (begin, last) = ((hash >> (u64::BITS - self.bits)) as usize, self.len() - 1);
+        let begin = (hash >> (u64::BITS - self.bits)) as usize;
+        let last = self.len() - 1;
         (0..=last).map(move |step| (begin + step) & last)
     }
 
@@ -209,7 +211,9 @@ mod tests {
 
     #[test]
     fn places_follow_each_other_without_a_gap() {
-        let (mut row, mut piece, mut place) = (0, 0, 0);
+        let mut row = 0;
+        let mut piece = 0;
+        let mut place = 0;
         for id in 0..200_000 {
             assert_eq!(Texts::place(Id(id)), (row, piece, place), "{id}");
             place += 1;

@@ -96,7 +96,8 @@ impl GraphView {
         entry: &Entry,
         visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let (kind, id) = (self.state.kinds.get(entry.kind), self.state.ids.text(entry.with));
+        let kind = self.state.kinds.get(entry.kind);
+        let id = self.state.ids.text(entry.with);
         visit(SubjectRow {
             subject_type: kind.subject_type.as_str(),
             subject_id: id.as_str(),
@@ -162,7 +163,9 @@ impl GraphView {
     /// Scans the subjects of one resource's relation.
     fn scan_subjects(
         &self,
-        (resource_type, resource_id, relation): (&TypeName, &str, &RelationName),
+        resource_type: &TypeName,
+        resource_id: &str,
+        relation: &RelationName,
         after: Option<&TupleKey>,
         scan: &mut Scan<'_>,
     ) {
@@ -197,7 +200,8 @@ impl GraphView {
         let Some(of) = ids.find(subject_id) else { return };
         let after = after.map(|TupleKey { resource, relation, subject }| {
             let subject_relation = subject.relation.as_ref().map_or("", RelationName::as_str);
-            let (object, of) = (&subject.object, resource.object_type.as_str());
+            let object = &subject.object;
+            let of = resource.object_type.as_str();
             let group =
                 [object.object_type.as_str(), object.object_id.as_str(), subject_relation, of, relation.as_str()];
             (group.cmp(&names), resource.object_id.as_str())
@@ -233,14 +237,15 @@ impl GraphView {
         let mut scan = Scan { filter, rows, visit, passed: 0, last: None, row: None, more: false };
         match (ScanOrder::for_filter(filter), &filter.resource_id, &filter.subject) {
             (ScanOrder::ByResource, Some(id), _) => {
-                self.scan_subjects((resource_type, id.as_str(), relation), after, &mut scan);
+                self.scan_subjects(resource_type, id.as_str(), relation, after, &mut scan);
             }
             (ScanOrder::BySubject, _, Some(subject)) => {
                 let (Some(id), Some(subject_relation)) = (&subject.subject_id, exact_relation(&subject.relation))
                 else {
                     return Err(StoreError::NotInMemory);
                 };
-                let (of, relation) = (subject.subject_type.as_str(), relation.as_str());
+                let of = subject.subject_type.as_str();
+                let relation = relation.as_str();
                 let names = [of, id.as_str(), subject_relation, resource_type.as_str(), relation];
                 self.scan_resources(names, after, &mut scan);
             }

@@ -91,7 +91,8 @@ impl KeyBinding {
         let Some(limits) = &self.0 else { return Ok(()) };
         match &limits.calls {
             Some(calls) if !calls.iter().any(|call| Self::names_call(call, full_name)) => {
-                let (Limits { holder, scope, .. }, calls) = (limits.as_ref(), calls.join(", "));
+                let Limits { holder, scope, .. } = limits.as_ref();
+                let calls = calls.join(", ");
                 let message = format!("{holder} has the scope {scope} only for the calls {calls}, not for {full_name}");
                 Err(Error::new(ErrorCode::ScopeMissing, message).with("scope", scope).with("bound_to", "calls"))
             }
@@ -109,7 +110,8 @@ impl KeyBinding {
     fn beyond_types(&self, problem: &str) -> Result<(), Error> {
         let Some(Limits { holder, scope, types: Some(types), .. }) = self.0.as_deref() else { return Ok(()) };
         let shown: Vec<&str> = types.iter().take(TYPES_SHOWN).map(TypeName::as_str).collect();
-        let (shown, more) = (shown.join(", "), if types.len() > TYPES_SHOWN { " and more" } else { "" });
+        let shown = shown.join(", ");
+        let more = if types.len() > TYPES_SHOWN { " and more" } else { "" };
         let message = format!("{holder} has the scope {scope} only for {shown}{more}, but {problem}");
         Err(Error::new(ErrorCode::ScopeMissing, message).with("scope", scope).with("bound_to", "types"))
     }

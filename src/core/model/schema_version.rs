@@ -309,7 +309,8 @@ mod tests {
     fn a_check_is_judged_for_whom_or_what_the_rollout_says() {
         let [by_subject, by_resource] = [RolloutBy::Subject, RolloutBy::Resource].map(|by| rollout(by, "50%"));
         let one = |wanted| (0..).map(|n| object(&format!("user:{n}"))).find(|it| by_subject.has(it) == wanted).unwrap();
-        let (inside, outside) = (one(true), one(false));
+        let inside = one(true);
+        let outside = one(false);
         assert!(by_subject.judges(&outside, &inside) && !by_subject.judges(&inside, &outside));
         assert!(by_resource.judges(&inside, &outside) && !by_resource.judges(&outside, &inside));
     }

@@ -46,7 +46,8 @@ impl RowName {
             return refuse(format!("a table has a name that is longer than {most} bytes, or has a NUL byte"));
         }
         if !(1..=limits::ROW_KEY_BYTES).contains(&key.len()) {
-            let (bytes, most) = (key.len(), limits::ROW_KEY_BYTES);
+            let bytes = key.len();
+            let most = limits::ROW_KEY_BYTES;
             return refuse(format!("a row of the table {table:?} has a key of {bytes} bytes; use 1 to {most}"));
         }
         let mut name = String::with_capacity(table.len() + 1 + key.len());

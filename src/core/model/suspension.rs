@@ -123,7 +123,8 @@ impl SuspensionUpdate {
     #[must_use]
     pub fn pages(index: Revision, suspended: &SuspendedSubjects) -> Vec<Self> {
         let page = |kind, subjects| Self { index, kind, subjects };
-        let (mut pages, mut subjects) = (Vec::new(), Vec::new());
+        let mut pages = Vec::new();
+        let mut subjects = Vec::new();
         for subject in suspended.subjects() {
             if let Some(SuspensionStatus::InState(start)) = suspended.status(subject) {
                 subjects.push((subject.clone(), Some(start)));

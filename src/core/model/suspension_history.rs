@@ -237,9 +237,10 @@ impl SuspensionHistory {
     /// and were not then have no answer.
     #[must_use]
     pub fn subjects(&self, store: StoreId, at: Revision, refuses_later: bool) -> SuspendedSubjects {
-        match self.has_any_from(store, at) {
-            true => SuspendedSubjects::new(self.state(store, at, refuses_later)),
-            false => SuspendedSubjects::NONE,
+        if self.has_any_from(store, at) {
+            SuspendedSubjects::new(self.state(store, at, refuses_later))
+        } else {
+            SuspendedSubjects::NONE
         }
     }
 
@@ -303,7 +304,9 @@ mod tests {
 
     fn suspension(id: &str, scope: SuspensionScope, from: u64, to: Option<u64>) -> Suspension {
         let terms = Arc::new(SuspensionTerms { origin: None, key: String::new(), reason: String::new(), until: None });
-        let (start, from, to) = (start(from), Revision::new(from), to.map(Revision::new));
+        let start = start(from);
+        let from = Revision::new(from);
+        let to = to.map(Revision::new);
         Suspension { subject: user(id), scope, terms, start, from, to }
     }
 
@@ -342,7 +345,8 @@ mod tests {
         let history = history();
         for (store, first) in [STORE, OTHER].into_iter().flat_map(|store| (0..12).map(move |first| (store, first))) {
             let whole = |at| {
-                let (at, mut copy) = (Revision::new(at), SubjectMap::default());
+                let at = Revision::new(at);
+                let mut copy = SubjectMap::default();
                 let pages = SuspensionUpdate::pages(at, &history.subjects(store, at, false));
                 pages.iter().for_each(|page| page.apply_to(&mut copy));
                 copy

@@ -186,7 +186,8 @@ impl<'a> AttributeIndex<'a> {
             }
         };
         let caveat = schema.caveats.get(name).ok_or_else(|| format!("caveat `{name}` not found: define it"))?;
-        let (wanted, given) = (caveat.parameters().len(), arguments.len());
+        let wanted = caveat.parameters().len();
+        let given = arguments.len();
         if wanted != given {
             return Err(format!("caveat `{name}` takes one argument for each parameter: {wanted}, not {given}"));
         }

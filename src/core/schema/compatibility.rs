@@ -163,7 +163,8 @@ fn removed_subjects(
 ) {
     let kept: BTreeSet<&TypeRestriction> = after.allowed.iter().collect();
     for allowed in before.allowed.iter().filter(|allowed| !kept.contains(allowed)) {
-        let (source, traits) = (allowed.to_string(), traits_of(allowed));
+        let source = allowed.to_string();
+        let traits = traits_of(allowed);
         guards.push(OrphanFilter {
             filter: TupleFilter {
                 subject: Some(subjects_of(&allowed.subject)),

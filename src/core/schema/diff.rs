@@ -90,7 +90,8 @@ pub fn diff(old: &Schema, new: &Schema) -> Result<Vec<SchemaChange>, Error> {
     }
     for before in old.definitions.values() {
         if let Some(after) = new.definitions.get(&before.name) {
-            let (comments_before, comments_after) = (comments(old, before), comments(new, after));
+            let comments_before = comments(old, before);
+            let comments_after = comments(new, after);
             DefinitionDiff { old, new, before, after, comments_before, comments_after }.run(&mut changes)?;
         }
     }
@@ -163,7 +164,8 @@ fn caveat_changes(
     let mut retyped = false;
     for (name, was) in before.parameters() {
         if let Some(is) = after.parameters().get(name).filter(|is| *is != was) {
-            let (parameter, previous_type) = (parameter_shape(after, name, is), was.to_string());
+            let parameter = parameter_shape(after, name, is);
+            let previous_type = was.to_string();
             changes.add(SchemaChange::ParameterTypeChanged { parameter, previous_type })?;
             retyped = true;
         }
@@ -252,7 +254,8 @@ impl DefinitionDiff<'_> {
             let comment_changed =
                 !is_permission(was) && self.comments_before.get(name) != self.comments_after.get(name);
             let (Some(was), Some(is)) = (was.written(), is.and_then(Member::written)) else { continue };
-            let (removed, added) = (only_in(was, is), only_in(is, was));
+            let removed = only_in(was, is);
+            let added = only_in(is, was);
             if !comment_changed && removed.is_empty() && added.is_empty() {
                 continue;
             }
@@ -412,7 +415,8 @@ mod tests {
             let text = format!("definition user {{}}\ndefinition doc {{\n relation own: {types}\n}}");
             spicedb::parse_unjudged(&text).expect("readable")
         };
-        let (few, many) = (relation("user"), relation(&types.join(" | ")));
+        let few = relation("user");
+        let many = relation(&types.join(" | "));
         let error = diff(&few, &many).expect_err("a million parts");
         assert_eq!(error.code, ErrorCode::InvalidArgument);
         assert_eq!(diff(&many, &few).expect("each shows one").len(), 1001);

@@ -95,7 +95,8 @@ pub struct PointLimits {
 impl PointLimits {
     /// Refuses too many questions, and questions about types that the key does not allow.
     pub fn check(&self, questions: &[Question]) -> Result<(), Error> {
-        let (count, most) = (questions.len(), limits::POINT_QUESTIONS);
+        let count = questions.len();
+        let most = limits::POINT_QUESTIONS;
         let bytes: usize = questions.iter().map(|question| question.to_string().len()).sum();
         if !(1..=most).contains(&count) || bytes + limits::POINT_VERSION_BYTES > limits::POINT_BYTES {
             let message = format!(
@@ -225,7 +226,8 @@ type Document
             assert!(text.parse::<Question>().is_err(), "{text}");
         }
         let question = |text: &str| text.parse::<Question>().expect("valid");
-        let (doc, view) = (TypeName::new("doc").expect("valid"), RelationName::new("view").expect("valid"));
+        let doc = TypeName::new("doc").expect("valid");
+        let view = RelationName::new("view").expect("valid");
         assert!(question("doc").covers(&doc, &view) && question("doc#view").covers(&doc, &view));
         assert!(!question("doc#own").covers(&doc, &view) && !question("org").covers(&doc, &view));
     }

@@ -111,7 +111,8 @@ pub fn reflect(schema: &Schema, filters: &[ReflectionFilter]) -> Result<Reflecti
 
 impl ReflectionFilter {
     fn check(&self) -> Result<(), Error> {
-        let (definition, relation) = (!self.definition.is_empty(), !self.relation.is_empty());
+        let definition = !self.definition.is_empty();
+        let relation = !self.relation.is_empty();
         let problem = if definition && !self.caveat.is_empty() {
             "it names definitions and caveats; use two filters"
         } else if relation && !definition {
@@ -169,7 +170,8 @@ fn members<'a>(schema: &'a Schema, definition: &'a Definition) -> Vec<(&'a str, 
 }
 
 pub(super) fn definition_shape(schema: &Schema, definition: &Definition) -> DefinitionShape {
-    let (mut relations, mut permissions) = (Vec::new(), Vec::new());
+    let mut relations = Vec::new();
+    let mut permissions = Vec::new();
     for (name, comment, member) in members(schema, definition) {
         match member_shape(definition.name.as_str(), name, comment, member) {
             MemberShape::Relation(relation) => relations.push(relation),
@@ -187,7 +189,9 @@ pub(super) enum MemberShape {
 }
 
 pub(super) fn member_shape(definition: &str, name: &str, comment: &str, member: &Member) -> MemberShape {
-    let (name, comment, definition) = (name.to_owned(), comment.to_owned(), definition.to_owned());
+    let name = name.to_owned();
+    let comment = comment.to_owned();
+    let definition = definition.to_owned();
     match member {
         Member::Relation(relation) => {
             let subject_types = relation.allowed.clone();
@@ -205,7 +209,9 @@ pub(super) fn member_shape(definition: &str, name: &str, comment: &str, member: 
 
 /// The subject types that can be written to `name`, a relation or a permission.
 pub(super) fn written_shape(definition: &str, name: &str, comment: &str, written: &Relation) -> RelationShape {
-    let (name, comment, definition) = (name.to_owned(), comment.to_owned(), definition.to_owned());
+    let name = name.to_owned();
+    let comment = comment.to_owned();
+    let definition = definition.to_owned();
     RelationShape { name, comment, definition, subject_types: written.allowed.clone(), attribute: written.attribute }
 }
 

@@ -141,9 +141,10 @@ impl Schema {
 
     fn known_member<'a>(&self, definition: &'a Definition, name: &RelationName) -> Result<&'a Member, Error> {
         definition.members.get(name).ok_or_else(|| {
-            let message = match self.outline.is_model {
-                true => format!("relation `{name}` not found on type `{}`", definition.name),
-                false => format!("relation/permission `{name}` not found under definition `{}`", definition.name),
+            let message = if self.outline.is_model {
+                format!("relation `{name}` not found on type `{}`", definition.name)
+            } else {
+                format!("relation/permission `{name}` not found under definition `{}`", definition.name)
             };
             Error::new(ErrorCode::UnknownRelation, message)
                 .with("definition_name", &definition.name)
@@ -152,15 +153,16 @@ impl Schema {
     }
 
     fn written_to_permission(&self, definition: &TypeName, name: &RelationName) -> Error {
-        let message = match self.outline.is_model {
-            true => format!(
+        let message = if self.outline.is_model {
+            format!(
                 "cannot write a tuple to relation `{name}` of type `{definition}`, which has no directly related types: \
                  write to a relation that it is defined by"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "cannot write a relationship to permission `{name}` under definition `{definition}`: write to one of its \
                  relations"
-            ),
+            )
         };
         Error::new(ErrorCode::CannotUpdatePermission, message)
             .with("definition_name", definition)
@@ -168,14 +170,13 @@ impl Schema {
     }
 
     fn filtered_by_permission(&self, definition: &TypeName, name: &RelationName) -> Error {
-        let message = match self.outline.is_model {
-            true => format!(
+        let message = if self.outline.is_model {
+            format!(
                 "the filter names relation `{name}` of type `{definition}`, which has no directly related types, and so no \
                  tuples"
-            ),
-            false => format!(
-                "the relationship filter names `{name}`, which is a permission of `{definition}`; name a relation"
-            ),
+            )
+        } else {
+            format!("the relationship filter names `{name}`, which is a permission of `{definition}`; name a relation")
         };
         Error::new(ErrorCode::InvalidFilter, message).with("definition_name", definition).with("permission_name", name)
     }
@@ -184,7 +185,8 @@ impl Schema {
 /// Whether the subject of `key` is a value of the attribute, in its one spelling.
 fn check_value(key: &TupleKey, attribute: AttributeType) -> Result<(), Error> {
     let TupleKey { resource, relation, subject } = key;
-    let (definition, value) = (&resource.object_type, attribute.value);
+    let definition = &resource.object_type;
+    let value = attribute.value;
     let is_of_type = subject.object.object_type.as_str() == value.name() && subject.relation.is_none();
     let error = if !is_of_type || subject.is_wildcard() {
         let message = format!(

@@ -60,7 +60,8 @@ pub(super) fn find_faults(schema: &Schema, report: &mut dyn FnMut(SchemaViolatio
     for definition in schema.definitions.values() {
         for (name, member) in &definition.members {
             let mut report_part = |part: Option<usize>, Finding { message, source_code, details }: Finding| {
-                let (definition, member) = (definition.name.clone(), name.clone());
+                let definition = definition.name.clone();
+                let member = name.clone();
                 report(SchemaViolation { definition, member, part, message, source_code, details });
             };
             match member {
@@ -250,7 +251,8 @@ fn leaf_fault(
     leaf: &Rewrite,
 ) -> Option<Finding> {
     let about = |name, value: &RelationName| {
-        let (definition, permission) = (definition.name.to_string(), permission.to_string());
+        let definition = definition.name.to_string();
+        let permission = permission.to_string();
         vec![("definition_name", definition), ("permission_name", permission), (name, value.to_string())]
     };
     match leaf {

@@ -32,9 +32,9 @@ pub(super) fn doubtful_parts(schema: &Schema) -> Vec<SchemaViolation> {
             let subjects: BTreeSet<&str> = leaves.iter().filter_map(named).flat_map(subject_types).collect();
             for (part, leaf) in leaves.into_iter().enumerate() {
                 let message = if let Rewrite::Arrow { tupleset, target, .. } = leaf {
-                    arrow_without_target(schema, (definition, name), tupleset, target)
+                    arrow_without_target(schema, definition, name, tupleset, target)
                 } else if let Rewrite::Computed(operand) = leaf {
-                    forgotten_arrow(schema, (definition, name), operand, &subjects)
+                    forgotten_arrow(schema, definition, name, operand, &subjects)
                 } else {
                     None
                 };
@@ -66,7 +66,8 @@ fn subject_types(relation: &Relation) -> impl Iterator<Item = &str> {
 /// An arrow whose target exists on none of the types on its left. Some types may lack it: they contribute nothing.
 fn arrow_without_target(
     schema: &Schema,
-    (definition, name): (&Definition, &RelationName),
+    definition: &Definition,
+    name: &RelationName,
     tupleset: &RelationName,
     target: &RelationName,
 ) -> Option<String> {
@@ -88,7 +89,8 @@ fn arrow_without_target(
 /// name, beside operands whose `subjects` have no relations at all, as users mostly have none.
 fn forgotten_arrow(
     schema: &Schema,
-    (definition, name): (&Definition, &RelationName),
+    definition: &Definition,
+    name: &RelationName,
     operand: &RelationName,
     subjects: &BTreeSet<&str>,
 ) -> Option<String> {

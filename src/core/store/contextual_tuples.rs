@@ -33,7 +33,8 @@ impl ReadView for Overlay {
     }
 
     fn reader(&self, tier: StorageTier) -> Box<dyn TupleReader + '_> {
-        let (base, revision) = (self.base.reader(tier), self.base.revision());
+        let base = self.base.reader(tier);
+        let revision = self.base.revision();
         Box::new(OverlayReader { base, revision, added: Arc::clone(&self.added) })
     }
 
@@ -70,7 +71,8 @@ impl<'a> OverlayReader<'a> {
     /// The subjects of `resource#relation`, perhaps of one type only.
     fn merge_subjects(
         &self,
-        (resource, relation): (&ObjectRef, &RelationName),
+        resource: &ObjectRef,
+        relation: &RelationName,
         subject_type: Option<&TypeName>,
         visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
@@ -88,7 +90,8 @@ impl<'a> OverlayReader<'a> {
         if own.is_empty() {
             return stored(visit);
         }
-        let (mut own, mut ended) = (own.into_iter().peekable(), false);
+        let mut own = own.into_iter().peekable();
+        let mut ended = false;
         stored(&mut |found| {
             let place = [found.subject_type, found.subject_id, found.subject_relation.unwrap_or_default()];
             let mut replaced = false;
@@ -141,7 +144,7 @@ impl TupleReader for OverlayReader<'_> {
         relation: &RelationName,
         visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.merge_subjects((resource, relation), None, visit)
+        self.merge_subjects(resource, relation, None, visit)
     }
 
     fn subjects_of_type(
@@ -151,7 +154,7 @@ impl TupleReader for OverlayReader<'_> {
         subject_type: &TypeName,
         visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.merge_subjects((resource, relation), Some(subject_type), visit)
+        self.merge_subjects(resource, relation, Some(subject_type), visit)
     }
 
     fn scan_some(
@@ -162,7 +165,8 @@ impl TupleReader for OverlayReader<'_> {
         visit: &mut dyn FnMut(TupleRow) -> ControlFlow<()>,
     ) -> Result<Option<TupleKey>, StoreError> {
         let order = ScanOrder::for_filter(filter);
-        let (mut own, mut ended) = (self.matching(filter, after).into_iter().peekable(), false);
+        let mut own = self.matching(filter, after).into_iter().peekable();
+        let mut ended = false;
         let last = self.base.scan_some(filter, after, rows, &mut |found| {
             let is_before = |own: &TupleRow| order.compare(&own.tuple.key, &found.tuple.key).is_le();
             while let Some(next) = own.next_if(is_before) {

@@ -118,9 +118,8 @@ pub trait TupleReader: Send + Sync {
         subject_type: &TypeName,
         visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.subjects(resource, relation, &mut |row| match row.subject_type == subject_type.as_str() {
-            true => visit(row),
-            false => ControlFlow::Continue(()),
+        self.subjects(resource, relation, &mut |row| {
+            if row.subject_type == subject_type.as_str() { visit(row) } else { ControlFlow::Continue(()) }
         })
     }
 
@@ -166,7 +165,8 @@ pub trait TupleReader: Send + Sync {
         rows: usize,
         visit: &mut dyn FnMut(TupleRow) -> ControlFlow<()>,
     ) -> Result<bool, StoreError> {
-        let (mut all, mut seen) = (true, 0);
+        let mut all = true;
+        let mut seen = 0;
         let more = self.scan_some(filter, None, rows, &mut |row| {
             seen += 1;
             all = seen <= rows && visit(row).is_continue();
@@ -604,7 +604,8 @@ pub trait KeyValues: Send + Sync {
 
     /// What `store` keeps under `key`.
     fn kept_under(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let (behind, mut found) = ([key, &[0]].concat(), None);
+        let behind = [key, &[0]].concat();
+        let mut found = None;
         self.kept(store, key, &behind, &mut |_, value| {
             found = Some(value.to_vec());
             ControlFlow::Break(())
@@ -642,9 +643,12 @@ impl ScanOrder {
     }
 
     fn names(self, TupleKey { resource, relation, subject }: &TupleKey) -> [&str; 6] {
-        let (resource_type, resource_id) = (resource.object_type.as_str(), resource.object_id.as_str());
-        let (subject_type, subject_id) = (subject.object.object_type.as_str(), subject.object.object_id.as_str());
-        let (relation, of_subject) = (relation.as_str(), subject.relation.as_ref().map_or("", RelationName::as_str));
+        let resource_type = resource.object_type.as_str();
+        let resource_id = resource.object_id.as_str();
+        let subject_type = subject.object.object_type.as_str();
+        let subject_id = subject.object.object_id.as_str();
+        let relation = relation.as_str();
+        let of_subject = subject.relation.as_ref().map_or("", RelationName::as_str);
         match self {
             Self::ByResource => [resource_type, resource_id, relation, subject_type, subject_id, of_subject],
             Self::BySubject => [subject_type, subject_id, of_subject, resource_type, relation, resource_id],

@@ -478,7 +478,8 @@ impl MemoryState {
                 for (subject, versions) in subjects {
                     let Some((written_at, qualifiers)) = live_at(versions, self.applied) else { continue };
                     let Some(expires_at) = qualifiers.expires_at.filter(|at| *at <= until) else { continue };
-                    let (resource, relation) = (resource.clone(), relation.clone());
+                    let resource = resource.clone();
+                    let relation = relation.clone();
                     let key = TupleKey { resource, relation, subject: subject.clone() };
                     found.push(ExpiringTuple { expires_at, store: *store, key, written_at });
                 }

@@ -93,11 +93,12 @@ impl TupleReader for MemoryView {
             for ((resource, relation), subjects) in tenant.groups(order, filter) {
                 for (subject, versions) in subjects {
                     let Some((written_at, qualifiers)) = live_at(versions, self.revision) else { continue };
-                    let names = sort_key(order, (resource, relation, subject));
+                    let names = sort_key(order, resource, relation, subject);
                     if order.fixed(filter).zip(names).any(|(fixed, name)| fixed != name) {
                         continue;
                     }
-                    let (resource, relation) = (resource.clone(), relation.clone());
+                    let resource = resource.clone();
+                    let relation = relation.clone();
                     let key = TupleKey { resource, relation, subject: subject.clone() };
                     rows.push(TupleRow { tuple: Tuple { key, qualifiers: qualifiers.clone() }, written_at });
                 }
@@ -167,13 +168,15 @@ impl ViewMetadata for MemoryView {
 
 /// [`sort_key`] of a tuple.
 fn order_of(order: ScanOrder, key: &TupleKey) -> [&str; 6] {
-    sort_key(order, (&key.resource, &key.relation, &key.subject))
+    sort_key(order, &key.resource, &key.relation, &key.subject)
 }
 
 /// The six names in the order that [`ScanOrder`] documents; a subject without a relation sorts first.
 fn sort_key<'k>(
     order: ScanOrder,
-    (resource, relation, subject): (&'k ObjectRef, &'k RelationName, &'k SubjectRef),
+    resource: &'k ObjectRef,
+    relation: &'k RelationName,
+    subject: &'k SubjectRef,
 ) -> [&'k str; 6] {
     let of_resource = (resource.object_type.as_str(), resource.object_id.as_str(), relation.as_str());
     let of_subject = (

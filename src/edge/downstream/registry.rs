@@ -73,7 +73,8 @@ impl Registry {
     pub(super) fn register(
         &mut self,
         point: &EnforcementPoint,
-        (instance, member): (u64, DownstreamEdge),
+        instance: u64,
+        member: DownstreamEdge,
         successor_of: Option<u64>,
         bounds: &PointLimits,
         now: Duration,
@@ -108,8 +109,10 @@ impl Registry {
     pub(super) fn grant(
         &mut self,
         point: &EnforcementPoint,
-        (instance, at): (u64, u64),
-        (number, fresh): (u64, Option<FreshnessBound>),
+        instance: u64,
+        at: u64,
+        number: u64,
+        fresh: Option<FreshnessBound>,
         now: Duration,
     ) -> Option<LeaseGranted> {
         let own = point.lease_left(now);

@@ -96,7 +96,8 @@ impl EdgeService for DownstreamService {
         let questions = to_questions(self.shared.language(), scope.questions).map_err(to_status)?;
         bounds.check(&questions).map_err(to_status)?;
         let follow = FollowedScope { questions: questions.into(), bounds, knows_suspensions: scope.knows_suspensions };
-        let (shared, mut discarded) = (Arc::clone(&self.shared), self.shared.below.discarded.subscribe());
+        let shared = Arc::clone(&self.shared);
+        let mut discarded = self.shared.below.discarded.subscribe();
         let discards = *discarded.borrow_and_update();
         let begin = StreamStart::find(&shared, &follow, scope.held).await?;
         let (answers, told) = mpsc::channel(MESSAGES_AHEAD);

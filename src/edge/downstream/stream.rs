@@ -68,9 +68,10 @@ fn needed(schemas: &Schemas, questions: &[Question], strict: bool) -> Result<Rel
     let mut needed = Relations::new();
     let rolled_out = schemas.rolled_out.as_ref().map(|(_, plan)| plan);
     for plan in [Some(&schemas.in_force), rolled_out].into_iter().flatten() {
-        needed.extend(match strict {
-            true => stored_for(plan.schema(), questions).map_err(to_status)?,
-            false => stored_for_known(plan.schema(), questions),
+        needed.extend(if strict {
+            stored_for(plan.schema(), questions).map_err(to_status)?
+        } else {
+            stored_for_known(plan.schema(), questions)
         });
     }
     match needed.iter().find(|relation| !schemas.relations.contains(*relation)) {
@@ -148,9 +149,11 @@ impl StateSender {
     ) -> Result<(), Status> {
         let StreamStart { lineage, held, knows_suspensions, state, place } = begin;
         let mut changed = shared.below.changed.subscribe();
-        let (relations, floors) = (Relations::new(), FollowerFloors::default());
+        let relations = Relations::new();
+        let floors = FollowerFloors::default();
         let mut teller = Self { shared, questions, answers, lineage, relations, place, knows_suspensions, floors };
-        let (store, continues) = (state.zookie.store.get(), held.is_some());
+        let store = state.zookie.store.get();
+        let continues = held.is_some();
         teller.say(Message::Following(Following { lineage, store, continues })).await?;
         match held {
             None => teller.load(&state).await?,
@@ -200,9 +203,10 @@ impl StateSender {
         match news {
             BacklogMessage::Changes(changes) => {
                 let updates: Vec<_> = changes.updates.iter().filter(|update| self.holds(update)).cloned().collect();
-                match updates.is_empty() {
-                    true => Ok(()),
-                    false => self.say(Message::Changes(FollowedChanges { index: changes.index, updates })).await,
+                if updates.is_empty() {
+                    Ok(())
+                } else {
+                    self.say(Message::Changes(FollowedChanges { index: changes.index, updates })).await
                 }
             }
             BacklogMessage::Schema(schemas) => {
@@ -249,7 +253,9 @@ impl StateSender {
         let index = state.revision().index();
         self.relations = needed(&state.schemas, &self.questions, false)?;
         self.say(from_schemas(&state.schemas, index, &self.relations, true)).await?;
-        let (state_of_pages, relations, answers) = (Arc::clone(state), self.relations.clone(), self.answers.clone());
+        let state_of_pages = Arc::clone(state);
+        let relations = self.relations.clone();
+        let answers = self.answers.clone();
         let pages = tokio::task::spawn_blocking(move || {
             let mut page = FollowedRelationships::default();
             let send = |page: &mut FollowedRelationships| {
@@ -323,7 +329,9 @@ impl ConfirmationReceiver {
     fn hear(&mut self, word: Option<Word>) -> Result<Option<Message>, Status> {
         const ODD: &str = "a message of an edge is empty, of a newer version, or out of order";
         const GIVEN_UP: &str = "the upper edge was registered again, or did not hear from this one for too long";
-        let (shared, point, now) = (Arc::clone(&self.shared), self.shared.point.load_full(), clock::now());
+        let shared = Arc::clone(&self.shared);
+        let point = self.shared.point.load_full();
+        let now = clock::now();
         let mut registry = shared.below.registry();
         match (word, self.registered) {
             (Some(Word::Register(register)), _) => {
@@ -332,8 +340,8 @@ impl ConfirmationReceiver {
             }
             (Some(Word::Renew(renew)), Some((instance, at))) => {
                 registry.confirm(&point, instance, renew.confirmed);
-                let granted = registry.grant(&point, (instance, at), (renew.number, shared.age.latest()), now);
-                if granted.is_none() && !registry.relay.is_registered((instance, at)) {
+                let granted = registry.grant(&point, instance, at, renew.number, shared.age.latest(), now);
+                if granted.is_none() && !registry.relay.is_registered(instance, at) {
                     self.registered = None;
                     return Ok(Some(Message::Fenced(Fenced { reason: GIVEN_UP.to_owned(), discard: false })));
                 }
@@ -370,13 +378,14 @@ impl ConfirmationReceiver {
         }
         // A follower may go on without a lease for only as long as the cluster agreed for this edge.
         let max_staleness = agreed.min(wanted);
-        let (questions, bounds) = (Arc::clone(&self.follow.questions), &self.follow.bounds);
+        let questions = Arc::clone(&self.follow.questions);
+        let bounds = &self.follow.bounds;
         let key = Arc::clone(&bounds.key);
         let member = DownstreamEdge { name: PointName::new(&name)?, version, questions, key, max_staleness };
         let successor_of = Some(successor_of).filter(|before| *before != 0);
         let mut registry = self.shared.below.registry();
         let point = self.shared.point.load();
-        let at = registry.register(&point, (instance, member), successor_of, bounds, clock::now())?;
+        let at = registry.register(&point, instance, member, successor_of, bounds, clock::now())?;
         self.registered = Some((instance, at));
         Ok(Message::Registered(Registered {
             instance,

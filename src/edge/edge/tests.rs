@@ -74,7 +74,8 @@ async fn an_edge_answers_with_a_whole_scope_and_a_lease_and_confirms_what_it_has
 #[tokio::test]
 async fn an_edge_answers_without_a_gap_when_its_node_falls_silent() {
     const LEASE_MS: u32 = 3_000;
-    let (one, other) = (Node::start().await, Node::start().await);
+    let one = Node::start().await;
+    let other = Node::start().await;
     let mut settings = settings(&one);
     settings.ways.nodes.extend(other.ways.nodes.clone());
     let edge = Edge::connect(settings).expect("it begins");
@@ -113,7 +114,8 @@ async fn an_edge_answers_without_a_gap_when_its_node_falls_silent() {
 
 /// Forwards a question to a node that allows it after `meanwhile`.
 async fn forwarded(edge: &Edge, meanwhile: impl Future<Output = ()>) -> Result<bool, ForwardError> {
-    let (asked, answer) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let asked = Arc::new(Notify::new());
+    let answer = Arc::new(Notify::new());
     let heard = (Arc::clone(&asked), Arc::clone(&answer));
     let question = edge.shared.forward(NoAnswer::NotHeld, (), move |_, _| {
         let (asked, answer) = heard.clone();
@@ -204,7 +206,8 @@ async fn an_edge_answers_what_the_schema_has_while_it_lacks_the_rest() {
 
 #[tokio::test]
 async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
-    let (node, home) = (Node::start().await, tempfile::tempdir().expect("a folder"));
+    let node = Node::start().await;
+    let home = tempfile::tempdir().expect("a folder");
     let settings = || Settings { folder: Some(home.path().to_owned()), ..settings(&node) };
     let edge = Edge::connect(settings()).expect("it begins");
     assert!(Edge::connect(settings()).is_err(), "the folder is in use");
@@ -228,7 +231,8 @@ async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
 #[tokio::test]
 async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
     const QUESTION: &str = "document:a#view@user:tom";
-    let (node, home) = (Node::start().await, tempfile::tempdir().expect("a folder"));
+    let node = Node::start().await;
+    let home = tempfile::tempdir().expect("a folder");
     let settings = |max_staleness| Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
     let minute = Some(Duration::from_secs(60));
     let edge = Edge::connect(settings(minute)).expect("it begins");

@@ -142,7 +142,8 @@ mod tests {
         let keys = Keys::new(&[], Some(Arc::clone(&ring) as Arc<dyn Keyring>));
         let checks = Checks::new(Permissions { shared: Arc::clone(&edge.shared) });
         let router = Routes::new(checks.clone()).into_axum_router().layer(from_fn_with_state(keys.clone(), admit));
-        let (shortcut, router) = (FastPath::new(router.clone(), checks, keys), FastPath::none(router));
+        let shortcut = FastPath::new(router.clone(), checks, keys);
+        let router = FastPath::none(router);
         for (path, key, expected) in [
             (CHECK, "key", ("3", true)),
             (CHECK, "other", ("16", false)),

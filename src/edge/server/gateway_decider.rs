@@ -146,7 +146,8 @@ impl GatewayDecider {
         if theirs == (answer.decision == Decision::Allowed) {
             return;
         }
-        let (CheckItem { resource, permission, subject, .. }, zookie) = (item, &answer.zookie);
+        let CheckItem { resource, permission, subject, .. } = item;
+        let zookie = &answer.zookie;
         if metrics.existing_differences.inc().is_multiple_of(TOLD_ONE_IN) {
             let existing = if theirs { "allow" } else { "deny" };
             tracing::info!(%resource, %permission, %subject, existing, %zookie, "the existing system decides differently");
@@ -236,7 +237,7 @@ impl Decide for GatewayDecider {
     ) -> Result<FoundObjects, DecisionError> {
         keys::require(keys::SUBJECTS, [&question.resource.object_type])?;
         bounded(&context)?;
-        let found = self.0.subjects((question, context), &freshness(&asking.freshness)).await;
+        let found = self.0.subjects(question, context, &freshness(&asking.freshness)).await;
         let mut found = found.map_err(|why| DecisionError::from(self.0.refuse(why)))?;
         found.all.retain(|found| found.decision == Decision::Allowed);
         let zookie = found.zookie.encode();

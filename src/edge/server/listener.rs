@@ -98,7 +98,8 @@ impl EdgeListener {
 
     /// The same with services that know the address which their connection comes from.
     pub(super) async fn serve_peers<S: HttpService>(self, services: impl Fn(SocketAddr) -> S, stop: CancellationToken) {
-        let (places, open) = (Arc::new(Semaphore::new(CONNECTIONS)), TaskTracker::new());
+        let places = Arc::new(Semaphore::new(CONNECTIONS));
+        let open = TaskTracker::new();
         loop {
             let accept = async {
                 let place = Arc::clone(&places).acquire_owned().await;
@@ -116,7 +117,9 @@ impl EdgeListener {
                     continue;
                 }
             };
-            let (tls, services, stop) = (self.tls.as_deref().map(Certificate::acceptor), services(peer), stop.clone());
+            let tls = self.tls.as_deref().map(Certificate::acceptor);
+            let services = services(peer);
+            let stop = stop.clone();
             open.spawn(async move {
                 one(connection, tls, services, stop).await;
                 drop(place);

@@ -120,7 +120,8 @@ mod tests {
         edge.ready().await;
 
         // Writes elsewhere in the cluster arrive as progress.
-        let (mut token, mut pages) = (None, Vec::new());
+        let mut token = None;
+        let mut pages = Vec::new();
         for index in 6.. {
             let page = documents(&edge, token).await.expect("nothing changed");
             pages.push(page.ids.iter().map(ToString::to_string).collect::<Vec<_>>());

@@ -119,8 +119,10 @@ impl PermissionsService for Permissions {
         let is_traced = headers.contains_key(&TRACE_HEADER);
         let mut request = self.message(request)?;
         request.with_tracing |= is_traced;
-        let (resource, subject) = (request.resource.take(), request.subject.take());
-        let (language, context) = (self.shared.language(), request.context.as_ref());
+        let resource = request.resource.take();
+        let subject = request.subject.take();
+        let language = self.shared.language();
+        let context = request.context.as_ref();
         let item = to_check_item(language, resource, &request.permission, subject, context).map_err(to_status)?;
         let binding = keys::require(keys::CHECK, [&item.resource.object_type]).map_err(to_status)?;
         // Only a node can trace an answer.
@@ -225,7 +227,7 @@ impl PermissionsService for Permissions {
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::SUBJECTS, [&question.resource.object_type]).map_err(to_status)?;
         let freshness = Freshness::of(request.consistency.as_ref());
-        let why = match self.shared.subjects((question, context), &freshness).await {
+        let why = match self.shared.subjects(question, context, &freshness).await {
             Ok(ListResult { all, zookie, .. }) => {
                 self.shared.metrics.answered.inc();
                 let zookie = zookie.encode();

@@ -87,7 +87,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let Some(audit) = self.audit.clone() else { return self.services.call(request) };
-        let (headers, path) = (request.headers(), request.uri().path());
+        let headers = request.headers();
+        let path = request.uri().path();
         let is_gateway = audit.only_gateways || path == forward_auth::PATH || path.strip_prefix('/') == Some(ENVOY);
         let record = CallRecord::new(headers, is_gateway);
         let origin = Origin {

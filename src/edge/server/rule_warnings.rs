@@ -33,7 +33,8 @@ pub(super) async fn log(shared: &Arc<Shared>, rules: Option<Arc<ReloadableRules>
     let watched = WatchedRules { shared: Arc::clone(shared), rules };
     // Notified at least once a lease, so new rules are seen soon, too.
     let mut changed = shared.changed.subscribe();
-    let (mut seen, mut known) = (None, Vec::new());
+    let mut seen = None;
+    let mut known = Vec::new();
     loop {
         let rules = watched.rules.as_ref().map(|rules| rules.rules());
         let schemas = shared.state.load().as_ref().map(|state| Arc::clone(&state.schemas));

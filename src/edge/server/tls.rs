@@ -143,7 +143,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let save = |name: &str, label: &str| {
             let text = format!("\u{feff}-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
-            let (file, wide) = (folder.path().join(name), text.encode_utf16().flat_map(u16::to_le_bytes));
+            let file = folder.path().join(name);
+            let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
             std::fs::write(&file, wide.collect::<Vec<u8>>()).expect("writable");
             file
         };

@@ -65,7 +65,8 @@ pub(super) async fn several<D: Decide>(
     }
     // Checked before the questions are made: each takes more memory than its text.
     if items.len() > limits::CHECKS_PER_BULK {
-        let (found, most) = (items.len(), limits::CHECKS_PER_BULK);
+        let found = items.len();
+        let most = limits::CHECKS_PER_BULK;
         return Err(Refusal::malformed(format!(
             "the request has {found} evaluations, but the limit is {most}; split it"
         )));
@@ -75,7 +76,8 @@ pub(super) async fn several<D: Decide>(
     for name in ["subject", "action", "resource", "context"] {
         fields.object(name)?;
     }
-    let (mut questions, language) = (Vec::with_capacity(items.len()), decide.language());
+    let mut questions = Vec::with_capacity(items.len());
+    let language = decide.language();
     let ask = |item: Fields| question(language, actions, &item.or(fields));
     let read = |item: Result<Fields, Refusal>| match item.and_then(ask) {
         Ok(Ok(question)) => decide.fits(&question.context).map(|()| questions.push(question)),

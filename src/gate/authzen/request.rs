@@ -197,7 +197,9 @@ pub(super) fn question(
     actions: &Actions,
     fields: &Fields,
 ) -> Result<Result<CheckItem, DecisionError>, Refusal> {
-    let (subject, action, resource) = (fields.entity("subject")?, fields.action()?, fields.entity("resource")?);
+    let subject = fields.entity("subject")?;
+    let action = fields.action()?;
+    let resource = fields.entity("resource")?;
     let context = fields.context()?;
     let item = || {
         Ok::<_, DecisionError>(CheckItem {

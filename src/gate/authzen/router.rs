@@ -40,7 +40,8 @@ pub fn description(address: Result<PublicAddress, &'static str>) -> Router {
 /// Serves AuthZEN with the answers of `decide`; `rulebook` maps actions to permissions.
 pub fn router<D: Decide + 'static>(decide: Arc<D>, rulebook: Arc<ReloadableRules>) -> Router {
     Endpoint::ALL.into_iter().fold(Router::new(), |router, endpoint| {
-        let (decide, rulebook) = (Arc::clone(&decide), Arc::clone(&rulebook));
+        let decide = Arc::clone(&decide);
+        let rulebook = Arc::clone(&rulebook);
         let handle = async move |request: Request<Body>| {
             let (parts, body) = request.into_parts();
             let response = match to_bytes(body, limits::MESSAGE_BYTES).await {

@@ -44,9 +44,12 @@ pub(super) async fn subjects<D: Decide>(
     fields: &Fields,
     asking: &QuestionContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let (subject, action, resource) = (fields.kind("subject")?, fields.action()?, fields.entity("resource")?);
+    let subject = fields.kind("subject")?;
+    let action = fields.action()?;
+    let resource = fields.entity("resource")?;
     let language = decide.language();
-    let (context, page) = (fields.context()?, page(fields.paging()?));
+    let context = fields.context()?;
+    let page = page(fields.paging()?);
     let question = || {
         let question = SubjectQuestion {
             resource: object(language, &resource)?,
@@ -71,9 +74,12 @@ pub(super) async fn resources<D: Decide>(
     fields: &Fields,
     asking: &QuestionContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let (subject, action, resource) = (fields.entity("subject")?, fields.action()?, fields.kind("resource")?);
+    let subject = fields.entity("subject")?;
+    let action = fields.action()?;
+    let resource = fields.kind("resource")?;
     let language = decide.language();
-    let (context, page) = (fields.context()?, page(fields.paging()?));
+    let context = fields.context()?;
+    let page = page(fields.paging()?);
     let question = || {
         let question = ResourceQuestion {
             resource_type: object_type(language, &resource.kind)?,
@@ -96,12 +102,14 @@ pub(super) async fn actions<D: Decide>(
     fields: &Fields,
     asking: &QuestionContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let (subject, resource) = (fields.entity("subject")?, fields.entity("resource")?);
-    let (context, _) = (fields.context()?, fields.paging()?);
+    let subject = fields.entity("subject")?;
+    let resource = fields.entity("resource")?;
+    let context = fields.context()?;
+    let _ = fields.paging()?;
     let language = decide.language();
     let found = async {
-        let (subject_ref, resource_ref) =
-            (SubjectRef::direct(object(language, &subject)?), object(language, &resource)?);
+        let subject_ref = SubjectRef::direct(object(language, &subject)?);
+        let resource_ref = object(language, &resource)?;
         let context = check_context(language, [&subject.properties, &resource.properties, &Map::new()], context)?;
         let mut permissions = decide.permissions(&resource_ref.object_type, asking).await?;
         // Nodes and edges know them in different orders.

@@ -16,7 +16,8 @@ async fn ask(
     given: &[(&str, &str)],
     body: &Value,
 ) -> (u16, Value, HeaderMap) {
-    let (headers, text) = (headers(given), body.to_string());
+    let headers = headers(given);
+    let text = body.to_string();
     let response = answer(decide, &Actions::default(), endpoint, &headers, text.as_bytes()).await;
     let (parts, text) = response.into_parts();
     let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
@@ -122,7 +123,8 @@ async fn what_is_no_request_is_refused() {
         assert_eq!(ask(&decide, Endpoint::Evaluation, &given, &alice_views("1")).await.0, 400, "{given:?}");
     }
     for text in ["", " ", "{", "{} {}"] {
-        let (actions, headers) = (Actions::default(), headers(&[JSON]));
+        let actions = Actions::default();
+        let headers = headers(&[JSON]);
         let response = answer(&decide, &actions, Endpoint::Evaluations, &headers, text.as_bytes()).await;
         assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{text:?}");
     }

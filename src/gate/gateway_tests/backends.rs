@@ -87,7 +87,8 @@ impl Backends {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let application = listener.local_addr().expect("it has one");
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(serve)).await });
-        let (folder, signer) = (TempDir::new().expect("a folder"), Signer::generate());
+        let folder = TempDir::new().expect("a folder");
+        let signer = Signer::generate();
         let file = folder.path().join("rules.toml");
         std::fs::write(&file, documented("rules.toml")).expect("writable");
         std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");

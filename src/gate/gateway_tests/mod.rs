@@ -141,7 +141,8 @@ fn host<'a>(line: &'a str, headers: &[(&str, &'a str)]) -> &'a str {
 }
 
 fn ordinary(tokens: &Tokens) -> Vec<Case<'_>> {
-    let (ann, elsewhere) = ([("Authorization", tokens.ann.as_str())], [("Authorization", tokens.elsewhere.as_str())]);
+    let ann = [("Authorization", tokens.ann.as_str())];
+    let elsewhere = [("Authorization", tokens.elsewhere.as_str())];
     vec![
         case("GET /orders/7?page=2 HTTP/1.1", &[&ann], Passes("user:ann")),
         case("GET /health HTTP/1.1", &[&ann], Passes("-")),
@@ -221,8 +222,10 @@ fn forged_circumstances(tokens: &Tokens) -> Vec<Case<'_>> {
 }
 
 fn odd_requests(tokens: &Tokens) -> Vec<Case<'_>> {
-    let (ann, cookie) = ([("Authorization", tokens.ann.as_str())], [("Cookie", tokens.ann_cookie.as_str())]);
-    let (own, foreign) = ([("Origin", "http://shop.example.com")], [("Origin", "https://evil.example")]);
+    let ann = [("Authorization", tokens.ann.as_str())];
+    let cookie = [("Cookie", tokens.ann_cookie.as_str())];
+    let own = [("Origin", "http://shop.example.com")];
+    let foreign = [("Origin", "https://evil.example")];
     let preflight = [("Access-Control-Request-Method", "PUT")];
     let websocket = [
         ("Connection", "Upgrade"),

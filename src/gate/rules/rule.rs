@@ -157,7 +157,8 @@ impl Rule {
     /// What it asks for and none of `schemas` has, so that nobody gets access.
     pub(super) fn missing(&self, schemas: &[&Schema]) -> Vec<String> {
         let Access::Asked(asked) = &self.access else { return Vec::new() };
-        let (resource, subject) = (asked.resource.object_type(), asked.subject.object_type());
+        let resource = asked.resource.object_type();
+        let subject = asked.subject.object_type();
         let lacks = |of: &TypeName, has: &dyn Fn(&Definition) -> bool| {
             !schemas.iter().any(|schema| schema.definitions.get(of).is_some_and(has))
         };

@@ -87,7 +87,8 @@ impl Rules {
         for example in examples {
             let find = || example.claims();
             let host = example.headers.get(HOST).and_then(|host| host.to_str().ok());
-            let (method, target) = (example.method.as_str(), example.target.as_str());
+            let method = example.method.as_str();
+            let target = example.target.as_str();
             let (mapped, rule) = rules.map(method, target, host, &example.headers, &Claims::new(&find));
             example.judge(&mapped, rule).map_err(|wrong| wrong.in_file(file, text))?;
         }
@@ -114,7 +115,8 @@ impl Rules {
         let actions = actions.map(|(name, permission)| Ok((name, relation(&permission)?, line(permission.at))));
         let actions = actions.collect::<Result<Vec<_>, SpannedError>>()?;
         let tokens = table.table("jwt")?;
-        let (is_strict, tokens_at) = (defaults.trusted.is_some(), tokens.as_ref().map(|table| table.at));
+        let is_strict = defaults.trusted.is_some();
+        let tokens_at = tokens.as_ref().map(|table| table.at);
         let jwt = read_jwt_settings(tokens, is_strict)?;
         let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
         let rules = rules.collect::<Result<Vec<_>, _>>()?;

@@ -62,7 +62,8 @@ enum Piece {
 impl Template {
     /// Parses a text; `names` are the variables of the path.
     pub(super) fn parse(text: &str, names: &[&str]) -> Result<Self, String> {
-        let (mut pieces, mut left) = (Vec::new(), text);
+        let mut pieces = Vec::new();
+        let mut left = text;
         while !left.is_empty() {
             let (piece, rest) = match left.strip_prefix('{') {
                 Some(inner) => {

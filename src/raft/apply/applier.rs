@@ -171,7 +171,8 @@ impl<S: StateStore> Apply for Applier<S> {
 impl<S: StateStore> Applier<S> {
     /// Resumes from the state in `store`.
     pub(crate) fn open(store: Arc<S>) -> Result<Self, StoreError> {
-        let (state, floors) = (read_state(&*store)?, Arc::new(FloorTable::read(&*store)?));
+        let state = read_state(&*store)?;
+        let floors = Arc::new(FloorTable::read(&*store)?);
         let shadows = Arc::new(ShadowTable::read(&*store)?);
         let sources = Arc::new(SourceTable::read(&*store)?);
         let points = Arc::new(PointTable::read(&*store)?);
@@ -210,7 +211,8 @@ impl<S: StateStore> Applier<S> {
         batch.fetch(&mut segment.iter().flat_map(written))?;
         for entry in segment {
             applied.push(self.step(&*store, &mut batch, entry)?);
-            let (level, supported) = (self.settings.level, self.supported);
+            let level = self.settings.level;
+            let supported = self.supported;
             if !supported.include(level) {
                 return Err(ApplyError::Level { level, supported });
             }
@@ -256,11 +258,13 @@ impl<S: StateStore> Applier<S> {
     ) -> Result<Applied, StoreError> {
         let at = Revision::new(log_id.index);
         self.state.cluster_time = self.state.cluster_time.max(command.proposed_at);
-        let (now, level) = (self.state.cluster_time, self.settings.level);
+        let now = self.state.cluster_time;
+        let level = self.settings.level;
         let sources = &*Arc::clone(&self.sources);
         let author = history::author(&command.body, level);
         let write_time = (author.is_some() || self.keeps_write_times(store, &command.body)?).then_some(now);
-        let (op_id, term) = (command.op_id, log_id.leader_id.term);
+        let op_id = command.op_id;
+        let term = log_id.leader_id.term;
         let stamp = CommandContext { at, now, write_time, author, op_id, level, term, sources };
         let applied = match command.body.keyed() {
             _ if self.lacks_store(store, &command.body)? => Applied::first(at, Outcome::Refused(Refusal::UnknownStore)),
@@ -269,7 +273,7 @@ impl<S: StateStore> Applier<S> {
                 Some(record) => idempotency::recall(&record, request, at)?,
                 None => {
                     let outcome = self.body(store, batch, stamp, &command.body)?;
-                    idempotency::remember(batch, &mut self.state, stamp, (id, request), &outcome)?;
+                    idempotency::remember(batch, &mut self.state, stamp, id, request, &outcome)?;
                     Applied::first(at, outcome)
                 }
             },
@@ -332,7 +336,7 @@ impl<S: StateStore> Applier<S> {
             }
             CommandBody::PlaceNode { node_id, locality } => {
                 let members = self.members();
-                cluster_settings::place(batch, &mut self.settings, &members, (*node_id, locality))
+                cluster_settings::place(batch, &mut self.settings, &members, *node_id, locality)
             }
             CommandBody::SetHomeRegion { region } => {
                 cluster_settings::set_home(batch, &mut self.settings, region.as_ref())

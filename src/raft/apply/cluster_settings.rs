@@ -73,7 +73,8 @@ pub(super) fn place<B: StateBatch>(
     batch: &mut B,
     settings: &mut Arc<ClusterSettings>,
     members: &BTreeSet<u64>,
-    (node_id, locality): (u64, &Locality),
+    node_id: u64,
+    locality: &Locality,
 ) -> Result<Outcome, StoreError> {
     if !members.contains(&node_id) {
         return Ok(Outcome::Refused(Refusal::MembersChanged));

@@ -154,12 +154,12 @@ pub(super) fn change<B: StateBatch>(
 ) -> Result<Outcome, StoreError> {
     let before = Arc::clone(table);
     let outcome = match change {
-        PointChange::Register(register) => match begin(table, stamp.at, *store, (register, None)) {
+        PointChange::Register(register) => match begin(table, stamp.at, *store, register, None) {
             Ok(at) => Outcome::PointRegistered { at },
             Err(refusal) => return Ok(Outcome::Refused(refusal)),
         },
         PointChange::RegisterUnawaited { register, max_staleness_ms } => {
-            match begin(table, stamp.at, *store, (register, Some(*max_staleness_ms))) {
+            match begin(table, stamp.at, *store, register, Some(*max_staleness_ms)) {
                 Ok(at) => Outcome::PointRegistered { at },
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }
@@ -175,7 +175,7 @@ pub(super) fn change<B: StateBatch>(
             Outcome::Done
         }
         PointChange::SetMode { resource_type, setting } => {
-            match set_mode(table, stamp.at, *store, (resource_type, *setting)) {
+            match set_mode(table, stamp.at, *store, resource_type, *setting) {
                 Ok(()) => Outcome::Done,
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }
@@ -196,7 +196,8 @@ fn set_mode(
     table: &mut Arc<PointTable>,
     at: Revision,
     store: StoreId,
-    (resource_type, setting): (&TypeName, Option<TypeEnforcementMode>),
+    resource_type: &TypeName,
+    setting: Option<TypeEnforcementMode>,
 ) -> Result<(), Refusal> {
     let mut modes = table.modes(store).map(|modes| EnforcementModes::clone(modes)).unwrap_or_default();
     modes.since = at;
@@ -219,7 +220,8 @@ fn begin(
     table: &mut Arc<PointTable>,
     at: Revision,
     store: StoreId,
-    (register, max_staleness_ms): (&RegisterPoint, Option<u64>),
+    register: &RegisterPoint,
+    max_staleness_ms: Option<u64>,
 ) -> Result<Revision, Refusal> {
     if let Some(known) = table.get(register.instance).filter(|point| point.given_up_at.is_none()) {
         let is_same = known.store == store && known.key == register.key;

@@ -59,7 +59,9 @@ pub fn last_noted(
 impl CommandContext<'_> {
     /// The changelog record of the command, which makes these updates.
     pub(super) fn change(self, updates: Vec<TupleUpdate>, metadata_json: String) -> ChangeRecord {
-        let (op_id, time, author) = (self.op_id, self.write_time, self.author.cloned());
+        let op_id = self.op_id;
+        let time = self.write_time;
+        let author = self.author.cloned();
         ChangeRecord { op_id, updates, schema_changed: false, metadata_json, time, author }
     }
 

@@ -15,10 +15,11 @@ pub(super) fn remember<B: StateBatch>(
     batch: &mut B,
     state: &mut AppliedState,
     stamp: CommandContext<'_>,
-    (store, request): (StoreId, &KeyedRequest),
+    store: StoreId,
+    request: &KeyedRequest,
     outcome: &Outcome,
 ) -> Result<(), StoreError> {
-    let Some(record) = request_record(request, (stamp.at, stamp.now), outcome) else { return Ok(()) };
+    let Some(record) = request_record(request, stamp.at, stamp.now, outcome) else { return Ok(()) };
     batch.put_request(store, &request.key, &record)?;
     state.oldest_request.get_or_insert((stamp.at, stamp.now));
     Ok(())
@@ -52,7 +53,8 @@ pub(super) fn forget<B: StateBatch>(
 #[must_use]
 pub(super) fn request_record(
     request: &KeyedRequest,
-    (at, time): (Revision, TimestampMs),
+    at: Revision,
+    time: TimestampMs,
     outcome: &Outcome,
 ) -> Option<RequestRecord> {
     let had_effect = outcome.refusal().is_none();

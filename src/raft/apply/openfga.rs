@@ -21,16 +21,15 @@ pub(super) fn change<S: StateStore>(
         }
         OpenfgaChange::WriteTuples(write) => write_tuples(batch, stamp, write, &[]),
         OpenfgaChange::WriteDated { write, times } => write_tuples(batch, stamp, write, times),
-        OpenfgaChange::WriteAssertions { store, model, bytes } => {
-            write_assertions(batch, stamp, (*store, *model), bytes)
-        }
+        OpenfgaChange::WriteAssertions { store, model, bytes } => write_assertions(batch, stamp, *store, *model, bytes),
     }
 }
 
 fn write_assertions<B: StateBatch>(
     batch: &mut B,
     stamp: CommandContext<'_>,
-    (store, model): (StoreId, ModelUlid),
+    store: StoreId,
+    model: ModelUlid,
     bytes: &[u8],
 ) -> Result<Outcome, StoreError> {
     batch.put_assertions(store, stamp.at, model, bytes)?;
@@ -81,7 +80,8 @@ fn write_tuples<B: StateBatch>(
             None => return Ok(Outcome::Refused(Refusal::TupleMissing { key: key.clone() })),
         }
     }
-    let (first, mut own_times) = (updates.len(), Vec::new());
+    let first = updates.len();
+    let mut own_times = Vec::new();
     for (place, tuple) in writes.iter().enumerate() {
         let key = || tuple.key.clone();
         match batch.lookup(*store, &tuple.key)?.filter(counts) {

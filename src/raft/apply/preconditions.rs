@@ -108,7 +108,9 @@ pub(super) fn deletions_of_the_living(
     now: TimestampMs,
 ) -> Result<Option<DeletionBatch>, StoreError> {
     let limit = usize::try_from(delete.limit).unwrap_or(usize::MAX);
-    let (mut living, mut expired, mut more) = (Vec::new(), Vec::new(), false);
+    let mut living = Vec::new();
+    let mut expired = Vec::new();
+    let mut more = false;
     view.tuples().scan(&delete.filter, None, &mut |row| {
         let is_over = row.tuple.qualifiers.expired(now);
         let (into, room) = if is_over { (&mut expired, DeleteTuples::EXPIRED_ALONG) } else { (&mut living, limit) };
@@ -138,7 +140,9 @@ pub(super) fn step(
     known: Option<DeletionMatches>,
 ) -> Result<(DeletionBatch, Option<TupleKey>), StoreError> {
     let limit = usize::try_from(step.delete.limit).unwrap_or(usize::MAX);
-    let (mut tuples, mut expired, mut full) = (Vec::new(), 0, false);
+    let mut tuples = Vec::new();
+    let mut expired = 0;
+    let mut full = false;
     let mut take = |tuple: Tuple| {
         expired += usize::from(tuple.qualifiers.expired(now));
         tuples.push(tuple);
@@ -171,8 +175,10 @@ pub(super) fn deletions(
     now: TimestampMs,
 ) -> Result<Option<DeletionBatch>, StoreError> {
     let limit = usize::try_from(delete.limit).unwrap_or(usize::MAX);
-    let (mut tuples, mut expired) = (Vec::new(), Vec::new());
-    let (mut partial, mut too_many) = (false, false);
+    let mut tuples = Vec::new();
+    let mut expired = Vec::new();
+    let mut partial = false;
+    let mut too_many = false;
     view.tuples().scan(&delete.filter, None, &mut |row| {
         let is_expired = row.tuple.qualifiers.expired(now);
         if delete.allow_partial && tuples.len() + expired.len() == limit {
@@ -226,17 +232,19 @@ pub(super) fn orphans<S: StateStore>(
     store: &S,
     view: &dyn ReadView,
     against: &OrphanGuards<'_>,
-    (now, level): (TimestampMs, FeatureLevel),
+    now: TimestampMs,
+    level: FeatureLevel,
 ) -> Result<Option<Refusal>, StoreError> {
     let OrphanGuards { store: id, filters, judged_at, expired_by } = against;
     if *judged_at < store.oldest() || *judged_at > view.revision() || now < *expired_by {
         return Ok(Some(Refusal::JudgementOutdated));
     }
     let guards = FilterIndex::new(filters.iter().enumerate());
-    let Some(doubtful) = written(store, *id, (*judged_at, view.revision()), &guards, level)? else {
+    let Some(doubtful) = written(store, *id, *judged_at, view.revision(), &guards, level)? else {
         return Ok(Some(Refusal::JudgementOutdated));
     };
-    let (tuples, mut first): (_, Option<(usize, TupleKey)>) = (view.tuples(), None);
+    let tuples = view.tuples();
+    let mut first: Option<(usize, TupleKey)> = None;
     for key in doubtful {
         let Some(qualifiers) = tuples.lookup(&key)?.filter(|qualifiers| !qualifiers.expired(now)) else { continue };
         if let Some(position) = guards.first_match(&key, &qualifiers)

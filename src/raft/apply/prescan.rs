@@ -22,12 +22,14 @@ pub(super) const MAX_UPDATES_SINCE_PRESCAN: usize = 50_000;
 pub(super) fn written<S: StateStore>(
     store: &S,
     id: StoreId,
-    (after, through): (Revision, Revision),
+    after: Revision,
+    through: Revision,
     filters: &FilterIndex<'_>,
     level: FeatureLevel,
 ) -> Result<Option<BTreeSet<TupleKey>>, StoreError> {
     let is_bounded = level >= FeatureLevel::BOUNDED_JUDGEMENTS;
-    let (mut written, mut read) = (BTreeSet::new(), 0);
+    let mut written = BTreeSet::new();
+    let mut read = 0;
     store.changes(id, after, through, &mut |_, record| {
         read += record.updates.len();
         if is_bounded && read > MAX_UPDATES_SINCE_PRESCAN {
@@ -73,7 +75,7 @@ impl<'a> PrescanDelta<'a> {
         let conditions = change.preconditions().iter().zip(&found.conditions).filter(|(_, found)| found.is_some());
         let removed = change.removed().filter(|_| found.removed.is_some());
         let filters = FilterIndex::new(conditions.map(|(condition, _)| &condition.filter).chain(removed).enumerate());
-        let written = written(store, change.store(), (found.at, view.revision()), &filters, level)?;
+        let written = written(store, change.store(), found.at, view.revision(), &filters, level)?;
         Ok(written.map(|written| Self { found, written }))
     }
 
@@ -118,7 +120,8 @@ impl<'a> PrescanDelta<'a> {
         let mut keys: Vec<&TupleKey> = matches.keys.iter().chain(&self.written).filter(is_within).collect();
         keys.sort_by(|a, b| order.compare(a, b));
         keys.dedup();
-        let (reader, mut tuples) = (view.tuples(), Vec::with_capacity(keys.len()));
+        let reader = view.tuples();
+        let mut tuples = Vec::with_capacity(keys.len());
         for key in keys {
             let current = reader.lookup(key)?.filter(|it| filter.matches_qualified(key, it));
             tuples.extend(current.map(|qualifiers| Tuple { key: key.clone(), qualifiers }));

@@ -20,7 +20,8 @@ pub(super) fn change<S: StateStore>(
     stamp: CommandContext<'_>,
     ChangeReleases { store: id, change }: &ChangeReleases,
 ) -> Result<Outcome, StoreError> {
-    let (id, at) = (*id, stamp.at);
+    let id = *id;
+    let at = stamp.at;
     let mut releases = batch.releases(id)?.as_deref().cloned().unwrap_or_default();
     let mut outcome = Outcome::Done;
     let judges_otherwise = match change {
@@ -30,7 +31,7 @@ pub(super) fn change<S: StateStore>(
                 return Ok(Outcome::SchemaKept { version: kept.id });
             }
             let version = SchemaVersionId::new(at, text);
-            if let Some(refusal) = keep(batch, (id, &mut releases), stamp, (version, text), false)? {
+            if let Some(refusal) = keep(batch, id, &mut releases, stamp, version, text, false)? {
                 return Ok(Outcome::Refused(refusal));
             }
             stamp.date_schema(batch, id)?;
@@ -41,7 +42,7 @@ pub(super) fn change<S: StateStore>(
             match (releases.kept.iter_mut().find(|kept| kept.id == *version), text) {
                 (Some(kept), _) => kept.released = true,
                 (None, Some(text)) if SchemaVersionId::new(version.written_at(), text) == *version => {
-                    if let Some(refusal) = keep(batch, (id, &mut releases), stamp, (*version, text), true)? {
+                    if let Some(refusal) = keep(batch, id, &mut releases, stamp, *version, text, true)? {
                         return Ok(Outcome::Refused(refusal));
                     }
                 }
@@ -90,7 +91,7 @@ pub(super) fn change<S: StateStore>(
                 || StoreError::Corrupt { place: "schema releases", what: "a text that is named is gone".into() };
             let schema = schema.flatten().ok_or_else(missing)?;
             let language = store.view(id, store.applied())?.metadata().schema()?.map(|in_force| in_force.language);
-            enforce(batch, stamp, (id, language), &schema)?;
+            enforce(batch, stamp, id, language, &schema)?;
             // Once in force, it is kept like all others.
             releases.kept.retain(|kept| kept.released || kept.id != *version);
             true
@@ -114,7 +115,8 @@ pub(super) fn change<S: StateStore>(
 fn enforce<B: StateBatch>(
     batch: &mut B,
     stamp: CommandContext<'_>,
-    (store, language): (StoreId, Option<Language>),
+    store: StoreId,
+    language: Option<Language>,
     StoredSchema { written_at, text, .. }: &StoredSchema,
 ) -> Result<(), StoreError> {
     match language {
@@ -129,9 +131,11 @@ fn enforce<B: StateBatch>(
 /// Keeps the text of a version, if there is room for it.
 fn keep<B: StateBatch>(
     batch: &mut B,
-    (store, releases): (StoreId, &mut SchemaReleases),
+    store: StoreId,
+    releases: &mut SchemaReleases,
     CommandContext { at, .. }: CommandContext<'_>,
-    (id, text): (SchemaVersionId, &str),
+    id: SchemaVersionId,
+    text: &str,
     released: bool,
 ) -> Result<Option<Refusal>, StoreError> {
     if releases.kept.len() >= limits::KEPT_SCHEMAS {
@@ -166,5 +170,5 @@ fn judge_start<S: StateStore>(
     let view = store.view(id, store.applied())?;
     let StartRollout { orphan_guards, judged_at, expired_by, .. } = start;
     let guards = OrphanGuards { store: id, filters: orphan_guards, judged_at: *judged_at, expired_by: *expired_by };
-    preconditions::orphans(store, &*view, &guards, (stamp.now, stamp.level))
+    preconditions::orphans(store, &*view, &guards, stamp.now, stamp.level)
 }

@@ -60,7 +60,8 @@ pub(super) fn create<S: StateStore>(
     let Some(id) = next.map(StoreId::new) else {
         return Ok(Outcome::Refused(Refusal::TooManyStores { limit: limits::STORES }));
     };
-    let (name, label) = (name.clone(), label.to_owned());
+    let name = name.clone();
+    let label = label.to_owned();
     let created = StoreRecord { id, ulid: *ulid, name, label, language: *language, created_at: stamp.at };
     batch.put_store(&created)?;
     StoreCounters { last: id, stores: stores + 1 }.write(batch)?;

@@ -26,13 +26,15 @@ const PREFIX: u8 = b'x';
 const RESERVED: usize = 1_000;
 
 fn key(Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
-    let (object_type, id) = (subject.object_type.as_str().as_bytes(), subject.object_id.as_str().as_bytes());
+    let object_type = subject.object_type.as_str().as_bytes();
+    let id = subject.object_id.as_str().as_bytes();
     [&[PREFIX], &from.index().to_be_bytes()[..], object_type, &[0], id].concat()
 }
 
 /// Reads the suspensions from `store`.
 pub(crate) fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreError> {
-    let (mut history, mut read) = (SuspensionHistory::default(), Ok(()));
+    let mut history = SuspensionHistory::default();
+    let mut read = Ok(());
     store.kept(LEDGER, &[PREFIX], &[PREFIX + 1], &mut |key, value| {
         read = match key {
             [PREFIX] => codec::decode(value).map(|first| history.complete_from = first),
@@ -82,7 +84,8 @@ pub(super) fn change<B: StateBatch>(
         }
         if let Some(terms) = terms {
             let start = ending.first().map_or(SuspensionStart { index: stamp.at, time: stamp.now }, |it| it.start);
-            let (subject, terms) = (subject.clone(), Arc::clone(terms));
+            let subject = subject.clone();
+            let terms = Arc::clone(terms);
             put(batch, changed, Suspension { subject, scope: *scope, terms, start, from: stamp.at, to: None })?;
         }
     }

@@ -76,8 +76,10 @@ fn write(schema: u64, preconditions: Vec<Precondition>, updates: Vec<(UpdateKind
 }
 
 fn delete(resource: u8, limit: u64, allow_partial: bool) -> CommandBody {
-    let (filter, preconditions) = (on_document(resource), Vec::new());
-    let (metadata_json, request) = (String::new(), None);
+    let filter = on_document(resource);
+    let preconditions = Vec::new();
+    let metadata_json = String::new();
+    let request = None;
     CommandBody::DeleteTuples(DeleteTuples {
         store: STORE,
         preconditions,
@@ -95,8 +97,10 @@ fn schema(replaces: Option<u64>, orphan_guards: Vec<TupleFilter>) -> CommandBody
 }
 
 fn judged(at: u64, expired_by: u64, replaces: Option<u64>, orphan_guards: Vec<TupleFilter>) -> CommandBody {
-    let (replaces, text) = (replaces.map(Revision::new), "definition user {}".to_owned());
-    let (judged_at, expired_by) = (Revision::new(at), TimestampMs(expired_by));
+    let replaces = replaces.map(Revision::new);
+    let text = "definition user {}".to_owned();
+    let judged_at = Revision::new(at);
+    let expired_by = TimestampMs(expired_by);
     CommandBody::WriteSchema(WriteSchema {
         store: STORE,
         replaces,
@@ -131,7 +135,8 @@ struct Dump {
 }
 
 fn dump<S: StateStore>(store: &S) -> Dump {
-    let (mut tuples, mut changes) = (Vec::new(), Vec::new());
+    let mut tuples = Vec::new();
+    let mut changes = Vec::new();
     let view = store.view(STORE, store.applied()).unwrap();
     let take = &mut |row| {
         tuples.push(row);
@@ -143,13 +148,16 @@ fn dump<S: StateStore>(store: &S) -> Dump {
         ControlFlow::Continue(())
     };
     store.changes(STORE, store.oldest(), store.applied(), take).unwrap();
-    let (counters, releases) = (view.metadata().counters().unwrap(), view.metadata().releases().unwrap());
+    let counters = view.metadata().counters().unwrap();
+    let releases = view.metadata().releases().unwrap();
     let kept = releases
         .iter()
         .flat_map(|releases| &releases.kept)
         .map(|kept| view.metadata().kept_schema(kept.kept_at).unwrap());
     let texts = std::iter::once(view.metadata().schema().unwrap()).chain(kept).collect();
-    let (mut requests, mut batch, mut from) = (Vec::new(), store.batch(), Revision::ZERO);
+    let mut requests = Vec::new();
+    let mut batch = store.batch();
+    let mut from = Revision::ZERO;
     while let Some((_, key, record)) = batch.oldest_request(from).unwrap() {
         from = Revision::new(record.at.index() + 1);
         requests.push((key, record));
@@ -405,7 +413,8 @@ fn of_the_data_apply_looks_only_at_what_came_after_the_judgement() {
         judged(7, 9999, Some(4), guards()),
         judged(8, 0, Some(4), guards()),
     ]);
-    let (refused, outdated) = (|r| Outcome::Refused(r), Outcome::Refused(Refusal::JudgementOutdated));
+    let refused = |r| Outcome::Refused(r);
+    let outdated = Outcome::Refused(Refusal::JudgementOutdated);
     assert_eq!(outcomes[3], Outcome::Done);
     assert_eq!(outcomes[5], refused(Refusal::WouldOrphan { position: 0, example: key(2, 2) }));
     assert_eq!(outcomes[6..], [outdated.clone(), outdated, Outcome::Done]);
@@ -506,7 +515,8 @@ proptest! {
     fn the_same_log_gives_the_same_bytes(bodies in prop::collection::vec(any_body(), 1..40), cut in 1..9usize) {
         let bodies = std::iter::once(schema(None, vec![])).chain(bodies);
         let log: Vec<_> = bodies.zip(1..).map(|(body, index)| entry(index, body)).collect();
-        let (one, many) = (Arc::new(MemoryStore::new()), Arc::new(MemoryStore::new()));
+        let one = Arc::new(MemoryStore::new());
+let many = Arc::new(MemoryStore::new());
         let (_dir, durable) = rocks();
         let expected = apply(&one, &log, 1);
         prop_assert_eq!(&expected, &apply(&many, &log, cut));

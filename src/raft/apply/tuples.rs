@@ -48,7 +48,8 @@ pub(super) fn write<S: StateStore>(
     if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, stamp)? {
         return Ok(Outcome::Refused(refusal));
     }
-    let (mut changed, mut told) = (Vec::with_capacity(write.updates.len()), DeleteEvents::at(stamp.level));
+    let mut changed = Vec::with_capacity(write.updates.len());
+    let mut told = DeleteEvents::at(stamp.level);
     if write.replaces_values() {
         let view = before(store, write.store)?;
         let tuples = view.tuples();
@@ -200,7 +201,8 @@ fn remove<B: StateBatch>(
     if let Some(refusal) = stamp.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
         return Ok(Some(refusal));
     }
-    let (mut updates, mut told) = (Vec::with_capacity(tuples.len()), DeleteEvents::at(stamp.level));
+    let mut updates = Vec::with_capacity(tuples.len());
+    let mut told = DeleteEvents::at(stamp.level);
     for tuple in tuples {
         batch.delete(delete.store, stamp.at, &tuple.key)?;
         updates.push(told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
@@ -215,7 +217,8 @@ pub(super) fn remove_expired<B: StateBatch>(
     stamp: CommandContext<'_>,
     remove: &RemoveExpired,
 ) -> Result<Outcome, StoreError> {
-    let (mut updates, mut told) = (Vec::with_capacity(remove.keys.len()), DeleteEvents::at(stamp.level));
+    let mut updates = Vec::with_capacity(remove.keys.len());
+    let mut told = DeleteEvents::at(stamp.level);
     let is_over = |it: &Qualifiers| it.expired(remove.until) || Mutant::RemoveReplaced.is_on();
     for key in &remove.keys {
         let Some(qualifiers) = batch.lookup(remove.store, key)?.filter(is_over) else { continue };
@@ -250,7 +253,7 @@ pub(super) fn write_schema<S: StateStore>(
     }
     if !write.orphan_guards.is_empty() {
         let view = before(store, write.store)?;
-        if let Some(refusal) = preconditions::orphans(store, &*view, &OrphanGuards::of(write), (now, level))? {
+        if let Some(refusal) = preconditions::orphans(store, &*view, &OrphanGuards::of(write), now, level)? {
             return Ok(Outcome::Refused(refusal));
         }
     }

@@ -92,7 +92,9 @@ impl Replica {
     /// Measures the round-trip times to the other members, for as long as the replica lives. Logs why this node could
     /// not lead, and that its clock is wrong.
     pub(crate) async fn keep_measuring(replica: Weak<Self>, mut leader: LeaderWatch) {
-        let (mut told, mut measured, mut members) = (None, 0, Vec::new());
+        let mut told = None;
+        let mut measured = 0;
+        let mut members = Vec::new();
         let mut doubted = false;
         loop {
             let Some(now) = replica.upgrade() else { return };
@@ -149,11 +151,13 @@ impl Replica {
     fn first_turn(&self) -> Option<(Instant, Duration)> {
         let (leader, _) = self.leader().current()?;
         let voters = self.leader().voters().into_iter().flatten();
-        let (settings, too_far) = (self.settings(), self.peers().cannot_lead());
+        let settings = self.settings();
+        let too_far = self.peers().cannot_lead();
         let may_lead = |id| settings.is_home(id) && !too_far.contains_key(&id);
         let is_first = first(voters, leader, may_lead) == Some(self.node_id());
         let config = self.raft().config();
-        let (lease, pause) = (config.election_timeout_max, config.election_timeout_min / 2);
+        let lease = config.election_timeout_max;
+        let pause = config.election_timeout_min / 2;
         // After the lease, no node stays with the leader; openraft's own turns begin two pauses later.
         let turn = *self.heard_leader().lock() + Duration::from_millis(lease + pause);
         let is_near = self.too_far().is_none_or(|found| !found.fatal);
@@ -165,7 +169,8 @@ impl Replica {
         let mut attempts = 0;
         loop {
             let Some(now) = replica.upgrade() else { return };
-            let (turn, raft) = (now.first_turn(), now.raft().clone());
+            let turn = now.first_turn();
+            let raft = now.raft().clone();
             drop(now);
             let wait = match turn {
                 Some((at, _)) if at > monotonic() => {
@@ -203,7 +208,7 @@ mod tests {
     use crate::replica::NodeIdentity;
     use crate::testing::quick_replica;
 
-    fn limit_with((shortest, longest): (u64, u64)) -> Duration {
+    fn limit_with(shortest: u64, longest: u64) -> Duration {
         let mut options = quick_replica(std::path::Path::new(""), NodeIdentity { lineage: 1, node_id: 1 });
         options.heartbeat = Duration::from_millis(100);
         options.election_timeout = (Duration::from_millis(shortest), Duration::from_millis(longest));
@@ -212,11 +217,11 @@ mod tests {
 
     #[test]
     fn the_defaults_are_for_300_ms_and_what_is_proposed_for_more_is_enough() {
-        assert!(limit_with((1000, 2000)) > Duration::from_millis(310));
+        assert!(limit_with(1000, 2000) > Duration::from_millis(310));
         for away in [100, 310, 400, 500, 1000, 5000] {
             let away = Duration::from_millis(away);
             let (shortest, longest) = settings_for(away);
-            let limit = limit_with((shortest, longest));
+            let limit = limit_with(shortest, longest);
             assert!(limit > away, "{away:?}: {shortest} and {longest} allow {limit:?}");
         }
     }

@@ -38,7 +38,8 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 /// Returns once the process of node `id` at `address` has ended. A question to it opens the connection whose end is the
 /// sign.
 async fn ended(peers: &Peers, id: u64, address: &str) {
-    let (mut soon, mut rested) = (0, monotonic());
+    let mut soon = 0;
+    let mut rested = monotonic();
     loop {
         match peers.ask_status(address, id, LEADER_ANSWER_TIMEOUT).await {
             Err(CallError::NobodyListens { .. }) => return,
@@ -98,7 +99,8 @@ impl Replica {
         // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms
         // receipt.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok()?;
-        let (settings, cannot_lead) = (self.settings(), self.peers().cannot_lead());
+        let settings = self.settings();
+        let cannot_lead = self.peers().cannot_lead();
         let able = self.leader().voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));
         let line = line(able, leader, |id| settings.is_home(id));
         let Some(place) = line.iter().position(|id| *id == self.node_id()) else { return Some(()) };

@@ -20,7 +20,8 @@ use crate::state_machine::Raft;
 fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> (u64, u64) {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX / 4);
     // Rounded so that the timeouts differ if the silences do, and no wait is shorter than `shortest`.
-    let (shortest, longest) = (millis(shortest) / 2, millis(longest).div_ceil(2));
+    let shortest = millis(shortest) / 2;
+    let longest = millis(longest).div_ceil(2);
     if abroad { (longest, longest + shortest) } else { (shortest, longest) }
 }
 
@@ -126,7 +127,8 @@ mod tests {
     fn who_is_abroad_stands_for_election_after_those_at_home_and_votes_for_them_at_once() {
         for silence in SILENCES {
             let (home_wait, home_lease) = timeout(silence, false);
-            let (home_first, home_last) = (home_lease + home_wait, home_lease + home_lease);
+            let home_first = home_lease + home_wait;
+            let home_last = home_lease + home_lease;
             let (wait, lease) = timeout(silence, true);
             assert!(wait < lease, "openraft wants some time between the two");
             assert!(

@@ -193,13 +193,14 @@ impl PointConnection {
     /// Asks the leader for a lease.
     pub async fn renew(&self, confirmed: u64) -> RenewalResult {
         self.confirm(confirmed);
-        let (instance, registered_at) = (self.instance, self.registered_at);
+        let instance = self.instance;
+        let registered_at = self.registered_at;
         self.points.renew(Renewal { instance, registered_at, confirmed: self.at_most(confirmed) }).await
     }
 
     /// Removes the point, which allows nothing any more.
     pub async fn leave(&self, deadline: Instant) -> Result<(), Error> {
-        self.points.forget(self.store, (self.instance, self.registered_at), deadline).await
+        self.points.forget(self.store, self.instance, self.registered_at, deadline).await
     }
 
     /// Records that the connection has ended. The point's confirmations still count until this value is dropped.
@@ -246,7 +247,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_question_wakes_only_who_has_read_the_entry_and_did_not_pass_the_question_on() {
-        let (here, store, at) = (LocalPoints::default(), StoreId::new(3), Revision::new(7));
+        let here = LocalPoints::default();
+        let store = StoreId::new(3);
+        let at = Revision::new(7);
         let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(5)));
         let known =
             LocalPoint { store, account: Arc::clone(&account), keeps_to_scope: true, connection: 1, is_gone: false };

@@ -80,7 +80,8 @@ impl EnforcementPoints {
         // Read under the lock, so that the lease table never goes back to an older table.
         let mut judge = self.judge.lock();
         let term = self.leader.leads_in().ok_or(Rejection::NotLeader { leader: self.leader.current() })?;
-        let (table, now) = (self.table(), self.now());
+        let table = self.table();
+        let now = self.now();
         if judge.leases.term() != term || !Arc::ptr_eq(&judge.table, &table) {
             judge.leases.follow(term, table.registered().map(|(point, _)| point), now);
             judge.places.retain(|instance, _| table.get(*instance).is_some());
@@ -90,7 +91,8 @@ impl EnforcementPoints {
     }
 
     async fn grant(&self, from: u64, renewals: &[Renewal]) -> RenewalResults {
-        let (term, arrived) = (self.leader.leads_in(), self.now());
+        let term = self.leader.leads_in();
+        let arrived = self.now();
         let confirmed = read_index::confirm(&self.raft).await;
         // A point that another leader has fenced is not registered in the state that holds what the majority confirmed.
         let is_current = match &confirmed {
@@ -126,7 +128,8 @@ impl EnforcementPoints {
         if !self.has_applied(at, until).await {
             return Err(Rejection::NotConfirmed("the leader has not applied the write yet".into()));
         }
-        let (mut confirmed, mut table) = (self.confirmed.subscribe(), self.table.clone());
+        let mut confirmed = self.confirmed.subscribe();
+        let mut table = self.table.clone();
         let _waiting = AwaitingWrite::begin(self, store, at)?;
         loop {
             let awaited = self.as_leader(|judge, now| {
@@ -222,7 +225,9 @@ impl EnforcementPoints {
     /// does not wait for the answer about an earlier one, which a silent point may delay.
     async fn keep_asking(self: Arc<Self>, member: u64) {
         let mut begun = self.begun_waiting.subscribe();
-        let (mut asked, mut answers, mut again) = (Vec::new(), FuturesUnordered::new(), monotonic());
+        let mut asked = Vec::new();
+        let mut answers = FuturesUnordered::new();
+        let mut again = monotonic();
         loop {
             let Some(wanted) = self.still_wanted(member) else { return };
             let is_due = answers.is_empty() && monotonic() >= again;
@@ -264,7 +269,8 @@ impl EnforcementPoints {
         if member == self.peers.me().node_id {
             return Some(self.here.ask(&wanted).await);
         }
-        let (address, payload) = (self.leader.address_of(member)?.peer, codec::encode(&PointRequest::Confirm(wanted)));
+        let address = self.leader.address_of(member)?.peer;
+        let payload = codec::encode(&PointRequest::Confirm(wanted));
         let reply = self.peers.call(Rpc::Points, &address, member, MessageKind::Points, payload, ANSWER).await.ok()?;
         codec::decode(&reply).ok()
     }
@@ -448,7 +454,8 @@ impl EnforcementPoints {
 
     async fn ask_for_leases(self: &Arc<Self>, together: Vec<PendingRenewal>) {
         let renewals: Vec<Renewal> = together.iter().map(|(renewal, _)| *renewal).collect();
-        let (asked, deadline) = (PointRequest::Renew(renewals), monotonic() + GRANT_TIMEOUT);
+        let asked = PointRequest::Renew(renewals);
+        let deadline = monotonic() + GRANT_TIMEOUT;
         // The next leader is asked at once: the leases of before may be about to end.
         let leases = loop {
             match self.ask_leader::<RenewalResults>(&asked, deadline).await {

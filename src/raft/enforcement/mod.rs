@@ -102,7 +102,8 @@ impl EnforcementPoints {
     /// time.
     pub async fn registration(
         &self,
-        (instance, registered_at): (u64, Revision),
+        instance: u64,
+        registered_at: Revision,
         deadline: Instant,
     ) -> Option<Arc<PointRecord>> {
         let is_known = self.has_applied(registered_at, deadline).await;

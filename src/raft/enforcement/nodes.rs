@@ -51,7 +51,8 @@ impl EnforcementPoints {
 
     /// The nodes that may still answer from a state before `at` at the deadline.
     async fn missing_nodes(&self, at: Revision, ceiling: Duration, deadline: Instant) -> Vec<u64> {
-        let (me, too_old) = (self.peers.me().node_id, monotonic() + ceiling + ceiling / DRIFT);
+        let me = self.peers.me().node_id;
+        let too_old = monotonic() + ceiling + ceiling / DRIFT;
         let others = self.leader.members().into_iter().filter(|member| *member != me);
         let waits = others.map(|member| async move {
             let asking = tokio::time::timeout_at(too_old.min(deadline).into(), self.applied_by(member, at));

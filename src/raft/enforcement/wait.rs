@@ -94,7 +94,7 @@ impl EnforcementPoints {
         while monotonic() < deadline {
             let left = match self.ask_leader::<LeaseRemainder>(&PointRequest::End { store, instance }, deadline).await {
                 Some(Ok(left)) if left.is_zero() => {
-                    return self.forget(store, (instance, registered_at), deadline).await;
+                    return self.forget(store, instance, registered_at, deadline).await;
                 }
                 Some(Ok(left)) => left,
                 Some(Err(_)) | None => ASK_AGAIN,
@@ -108,7 +108,8 @@ impl EnforcementPoints {
     pub(super) async fn forget(
         &self,
         store: StoreId,
-        (instance, registered_at): (u64, Revision),
+        instance: u64,
+        registered_at: Revision,
         deadline: Instant,
     ) -> Result<(), Error> {
         let forget = ChangePoints { store, change: PointChange::Forget { instance, registered_at } };

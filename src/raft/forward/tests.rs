@@ -56,7 +56,7 @@ fn leader() -> (Arc<Forwarder>, mpsc::UnboundedReceiver<Got>) {
 /// Forwards an operation of so many bytes.
 async fn propose(forwarder: Arc<Forwarder>, op_id: u128, bytes: usize, deadline: Instant) -> Attempt {
     let body = Arc::new(CommandBody::AdmitNode(NodeAddress::default()));
-    forwarder.forward((LEADER, "a:1".to_owned()), op_id, (&body, bytes), deadline, std::future::pending()).await
+    forwarder.forward((LEADER, "a:1".to_owned()), op_id, &body, bytes, deadline, std::future::pending()).await
 }
 
 fn soon() -> Instant {
@@ -169,11 +169,12 @@ async fn what_was_not_sent_to_a_leader_that_was_deposed_goes_to_the_next() {
     let (elect, elected) = tokio::sync::watch::channel(false);
     let mut proposed = Vec::new();
     for op in 1..=MOST_UNDER_WAY as u128 + 1 {
-        let (forwarder, mut elected) = (Arc::clone(&forwarder), elected.clone());
+        let forwarder = Arc::clone(&forwarder);
+        let mut elected = elected.clone();
         proposed.push(tokio::spawn(async move {
             let body = Arc::new(CommandBody::AdmitNode(NodeAddress::default()));
             let deposed = async { drop(elected.wait_for(|elected| *elected).await) };
-            forwarder.forward((LEADER, "a:1".to_owned()), op, (&body, 1), soon(), deposed).await
+            forwarder.forward((LEADER, "a:1".to_owned()), op, &body, 1, soon(), deposed).await
         }));
         tokio::task::yield_now().await;
     }
@@ -190,10 +191,11 @@ async fn what_was_not_sent_to_a_leader_that_was_deposed_goes_to_the_next() {
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_that_is_frozen_is_not_awaited_until_the_deadline() {
     let (forwarder, mut arrived) = leader();
-    let (begun, deadline) = (monotonic(), monotonic() + Duration::from_secs(10));
+    let begun = monotonic();
+    let deadline = monotonic() + Duration::from_secs(10);
     let body = Arc::new(CommandBody::AdmitNode(NodeAddress::default()));
     let deposed = tokio::time::sleep(Duration::from_secs(2));
-    let attempt = forwarder.forward((LEADER, "a:1".to_owned()), 1, (&body, 1), deadline, deposed).await;
+    let attempt = forwarder.forward((LEADER, "a:1".to_owned()), 1, &body, 1, deadline, deposed).await;
     assert!(matches!(&attempt, Attempt::GivenUp(ProposeError::Unknown(_))), "{attempt:?}");
     let took = monotonic() - begun;
     assert!((DEPOSED_ANSWER..deadline - begun - DEPOSED_ANSWER).contains(&took), "{took:?}");

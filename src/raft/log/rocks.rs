@@ -44,7 +44,8 @@ impl RocksDevice {
             None => DBRecoveryMode::TolerateCorruptedTailRecords,
         };
         let db = Arc::new(DB::open_cf_descriptors(&options(recovery)?, dir, families())?);
-        let (last, synced) = (db.latest_sequence_number(), found.map_or(0, |synced| synced.sequence));
+        let last = db.latest_sequence_number();
+        let synced = found.map_or(0, |synced| synced.sequence);
         if last < synced {
             return Err(LogError::Lost { found: last, synced });
         }
@@ -82,7 +83,8 @@ impl RocksDevice {
 impl LogDevice for RocksDevice {
     fn write(&self, changes: Vec<LogChange>) -> io::Result<()> {
         self.flusher.check()?;
-        let (mut batch, mut log_end) = (WriteBatch::default(), self.end.load(Ordering::Acquire));
+        let mut batch = WriteBatch::default();
+        let mut log_end = self.end.load(Ordering::Acquire);
         for change in &changes {
             match change {
                 LogChange::Put { space, key, value } => {
@@ -154,7 +156,8 @@ impl Trimmer {
         if thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
-        let (db, end) = (Arc::clone(&self.db), end.to_vec());
+        let db = Arc::clone(&self.db);
+        let end = end.to_vec();
         let trim = move || {
             let mut options = CompactOptions::default();
             options.set_exclusive_manual_compaction(false);

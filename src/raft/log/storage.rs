@@ -96,9 +96,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // A record that this node's candidate won is no new promise, so it needs no fsync: without it, this is a node
         // that gave the same vote and has heard nothing since. Entries of the new leader come after this record on
         // disk.
-        match known.is_some_and(|known| vote.committed && known.leader_id == vote.leader_id) {
-            true => self.inner.device.write(vec![put_record(Record::Vote, vote)])?,
-            false => self.put_synced(Record::Vote, vote).await?,
+        if known.is_some_and(|known| vote.committed && known.leader_id == vote.leader_id) {
+            self.inner.device.write(vec![put_record(Record::Vote, vote)])?
+        } else {
+            self.put_synced(Record::Vote, vote).await?
         }
         // Published after the fsync: a reader never acts on a vote that a crash could undo.
         *self.inner.vote.lock() = Some(*vote);
@@ -124,7 +125,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let (mut changes, mut appended) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut appended = Vec::new();
         // Only a hint, which is not worth a write of its own.
         changes.extend(self.inner.committed.lock().take().map(|committed| put_record(Record::Committed, &committed)));
         let mut end = *self.inner.end.lock();
@@ -134,7 +136,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 return Err(damaged(format!("entry {index} was to be appended, but the log ends before {end}")));
             }
             end = Some(index + 1);
-            let (key, value) = (keys::entry(entry.log_id().index).to_vec(), record_of(&entry).into_owned());
+            let key = keys::entry(entry.log_id().index).to_vec();
+            let value = record_of(&entry).into_owned();
             appended.push((entry, value.len()));
             changes.push(LogChange::Put { space: LogSpace::Entries, key, value });
         }

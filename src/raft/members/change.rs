@@ -276,9 +276,11 @@ mod tests {
 
     #[test]
     fn what_was_begun_is_neither_given_up_nor_called_unchanged() {
-        let (node_id, voters) = (2, BTreeSet::from([1, 2]));
+        let node_id = 2;
+        let voters = BTreeSet::from([1, 2]);
         let unknown = MemberChangeError::Unknown("no answer".into());
-        let (supported, level) = (SupportedLevels::UNANNOUNCED, FeatureLevel::LOCALITIES);
+        let supported = SupportedLevels::UNANNOUNCED;
+        let level = FeatureLevel::LOCALITIES;
         // An error, whether the change is asked for again: at first, and once it was begun.
         let cases = [
             (MemberChangeError::NotLeader { leader: None }, true, true),

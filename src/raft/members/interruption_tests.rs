@@ -110,7 +110,8 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Three voters and a learner. The first leads, begins `change` and dies when only the second has heard of it.
 async fn begun_and_left(change: ChangeMembers<u64, NodeAddress>, expected: &[u64]) {
-    let (net, dir) = (Arc::new(Net::default()), tempfile::tempdir().unwrap());
+    let net = Arc::new(Net::default());
+    let dir = tempfile::tempdir().unwrap();
     let first = start(&net, &dir, 1).await;
     first.bootstrap(address(1)).await.unwrap();
     until("the first leads", || first.membership().leads).await;

@@ -147,7 +147,8 @@ impl Replica {
     /// right before another one comes to its address.
     pub(crate) async fn member_at(&self, peer: &str, deadline: Instant) -> Result<Option<u64>, String> {
         let found = || {
-            let (metrics, retired) = (self.metrics(), self.retired());
+            let metrics = self.metrics();
+            let retired = self.retired();
             let members = metrics.membership_config.membership().nodes();
             let there = members.filter(|(_, address)| address.peer == peer).map(|(node_id, _)| *node_id);
             there.filter(|node_id| !retired.contains(node_id)).min()

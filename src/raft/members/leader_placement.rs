@@ -58,7 +58,8 @@ impl Replica {
         let settings = self.settings();
         let refused = |why: String| Err(Error::new(ErrorCode::WrongState, format!("nothing was changed: {why}")));
         if settings.level < FeatureLevel::LOCALITIES {
-            let (level, needed) = (settings.level, FeatureLevel::LOCALITIES);
+            let level = settings.level;
+            let needed = FeatureLevel::LOCALITIES;
             return refused(format!(
                 "a home region needs feature level {needed}, but the cluster is at {level}; see `quorate cluster \
                  upgrade`"
@@ -154,7 +155,8 @@ mod tests {
 
     #[test]
     fn each_hand_over_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {
-        let (begin, second) = (Instant::now(), Duration::from_secs(1));
+        let begin = Instant::now();
+        let second = Duration::from_secs(1);
         let mut back_off = BackOff::default();
         let mut pauses = Vec::new();
         for time in 0..12 {

@@ -182,7 +182,8 @@ impl MembershipView {
     /// Builds the view; a member that has not answered within `patience` counts as not answering.
     pub(super) fn new(metrics: &RaftMetrics<TypeConfig>, patience: Duration) -> Self {
         let membership = metrics.membership_config.membership();
-        let (me, last_log) = (metrics.id, metrics.last_log_index.unwrap_or(0));
+        let me = metrics.id;
+        let last_log = metrics.last_log_index.unwrap_or(0);
         let now = monotonic();
         let health = |id: u64| {
             if id == me {
@@ -356,7 +357,8 @@ mod tests {
         let members = [(2, true, END, true), (3, true, END, true)];
         let next = BTreeSet::from([1, 2]);
         assert_eq!(keeps_quorum(&roster_at(asked, &members), &next, asked), Ok(()));
-        let (voters, answering) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
+        let voters = BTreeSet::from([1, 2, 3]);
+        let answering = BTreeSet::from([1]);
         let refused = Err(MemberChangeError::QuorumAtRisk { voters, answering });
         assert_eq!(keeps_quorum(&roster_at(heard, &members), &next, asked), refused);
         assert_eq!(keeps_quorum(&roster_at(heard, &[]), &BTreeSet::from([1]), asked), Ok(()), "it hears itself");
@@ -388,7 +390,8 @@ mod tests {
             supports(&members, own, &others.iter().cloned().collect(), two, asked)
         };
         assert_eq!(judged(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
-        let (silent, old) = (said(before, both), said(asked, SupportedLevels::UNANNOUNCED));
+        let silent = said(before, both);
+        let old = said(asked, SupportedLevels::UNANNOUNCED);
         let silent_3 = Err(MemberChangeError::NotAnswering { node_id: 3 });
         assert_eq!(judged(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
         assert_eq!(judged(both, &[(2, said(asked, both))]), silent_3);

@@ -142,7 +142,9 @@ async fn deliver(line: &PeerConnection, rpc: Rpc, address: &str, envelope: Envel
 
 impl Transport for Connections {
     fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let (lane, lines, address) = (TrafficClass::of(rpc), self.lines.clone(), address.to_owned());
+        let lane = TrafficClass::of(rpc);
+        let lines = self.lines.clone();
+        let address = address.to_owned();
         let line = self.line(lane, &address);
         let lost = address.clone();
         let call = async move {
@@ -166,7 +168,8 @@ impl Transport for Connections {
         address: &str,
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let (line, address) = (self.line(TrafficClass::Snapshot, address), address.to_owned());
+        let line = self.line(TrafficClass::Snapshot, address);
+        let address = address.to_owned();
         async move {
             let line = line?;
             let mut client = client(&line);
@@ -232,9 +235,10 @@ fn classify(address: String, status: &Status) -> CallError {
     if let Some(error) = causes(status).find(|error| error.is::<tonic::ConnectError>()) {
         let reason = with_root(error.to_string(), causes(status).last());
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        return match causes(status).filter_map(|error| error.downcast_ref()).any(refused) {
-            true => CallError::NobodyListens { address, reason },
-            false => CallError::NotSent { address, reason },
+        return if causes(status).filter_map(|error| error.downcast_ref()).any(refused) {
+            CallError::NobodyListens { address, reason }
+        } else {
+            CallError::NotSent { address, reason }
         };
     }
     match CallError::of_status(address, status) {
@@ -385,7 +389,8 @@ impl PeerConnection {
     /// Creates a line over `channel`, whose sockets are counted. `interrupted`: it replaces a silent one.
     pub(super) fn new(lane: TrafficClass, (channel, sockets): (Channel, Sockets), interrupted: bool) -> Self {
         let state = ConnectionState { owing_since: None, interrupted };
-        let (state, stream) = (Arc::new(Mutex::new(state)), Arc::default());
+        let state = Arc::new(Mutex::new(state));
+        let stream = Arc::default();
         let runtime = tokio::runtime::Handle::current();
         Self { lane, channel, sockets, state, stream, runtime, given_up: CancellationToken::new() }
     }
@@ -566,7 +571,8 @@ mod tests {
     #[test]
     fn a_refusal_says_of_which_kind_it_is() {
         let said = |code| CallError::of_status("a:1".to_owned(), &Status::new(code, "why"));
-        let (address, reason) = ("a:1".to_owned(), "why".to_owned());
+        let address = "a:1".to_owned();
+        let reason = "why".to_owned();
         let refused = CallError::Refused { address: address.clone(), reason: reason.clone() };
         let not_understood = CallError::NotUnderstood { address: address.clone(), reason: reason.clone() };
         let lost = CallError::Lost { address, reason: reason.clone() };
@@ -609,7 +615,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silence_ends_a_connection_and_a_late_answer_does_not() {
-        let (line, almost) = (line(false), SILENCE - Duration::from_millis(1));
+        let line = line(false);
+        let almost = SILENCE - Duration::from_millis(1);
         assert!(!line.is_silent(), "nothing was asked");
         line.asked();
         tokio::time::advance(almost).await;
@@ -638,7 +645,8 @@ mod tests {
     fn it_is_closed_when_the_last_socket_is() {
         let sockets = Sockets::default();
         assert!(sockets.closed().now_or_never().is_some(), "there was none yet");
-        let (first, second) = (sockets.opened(()), sockets.opened(()));
+        let first = sockets.opened(());
+        let second = sockets.opened(());
         drop(first);
         assert!(sockets.closed().now_or_never().is_none());
         drop(second);

@@ -213,7 +213,8 @@ impl Announcement {
     /// Reads another node's announcement. An invalid name counts as absent.
     pub(super) fn of_message(message: Option<&Message>) -> Self {
         let Some(message) = message else { return Self::none() };
-        let (lowest, highest) = (FeatureLevel::new(message.lowest_level), FeatureLevel::new(message.highest_level));
+        let lowest = FeatureLevel::new(message.lowest_level);
+        let highest = FeatureLevel::new(message.highest_level);
         let name = |text: &str| PlaceName::new(text).ok();
         Self {
             levels: SupportedLevels { lowest, highest },

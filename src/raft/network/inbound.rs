@@ -73,7 +73,8 @@ impl PeerServer {
 
     /// Answers a message that came over a stream as the call for its kind does.
     async fn answer(&self, envelope: Envelope) -> Result<Reply, Status> {
-        let (kind, request) = (MessageKind::of(&envelope)?, Request::new(envelope));
+        let kind = MessageKind::of(&envelope)?;
+        let request = Request::new(envelope);
         let reply = match kind {
             MessageKind::Append | MessageKind::Vote | MessageKind::PreVote | MessageKind::TransferLeader => {
                 self.raft(request).await
@@ -133,7 +134,8 @@ impl PeerServer {
 
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
     async fn judge_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
-        let (judging, folder) = (Arc::clone(replica), files.clone());
+        let judging = Arc::clone(replica);
+        let folder = files.clone();
         let judged = blocking::aside(move || Ok(judging.snapshot_fits(folder.path()))).await;
         let refused = judged.map_err(stopped)?.err();
         refused.map_or(Ok(()), |error| {

@@ -94,7 +94,8 @@ impl MessageStream {
     {
         let receiver = Receiver(Arc::clone(&self.0));
         async move {
-            let (mut replies, mut given_up) = (pin!(replies), pin!(given_up.cancelled()));
+            let mut replies = pin!(replies);
+            let mut given_up = pin!(given_up.cancelled());
             let reason = loop {
                 tokio::select! {
                     biased;
@@ -174,7 +175,8 @@ impl Requests {
     fn end(&self, reason: &str) {
         let mut state = self.state.lock();
         state.queue.clear();
-        let (pending, handed_over) = (std::mem::take(&mut state.pending), state.handed_over);
+        let pending = std::mem::take(&mut state.pending);
+        let handed_over = state.handed_over;
         drop(state);
         self.close();
         for (number, caller) in pending {

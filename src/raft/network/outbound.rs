@@ -46,8 +46,10 @@ impl Network {
     }
 
     fn connection(&self, target: u64, node: &NodeAddress, rpc: Rpc) -> RaftPeerClient {
-        let (peers, address) = (Arc::clone(&self.peers), node.peer.clone());
-        let (acknowledged, batches) = (Arc::clone(&self.acknowledged), Arc::clone(&self.batches));
+        let peers = Arc::clone(&self.peers);
+        let address = node.peer.clone();
+        let acknowledged = Arc::clone(&self.acknowledged);
+        let batches = Arc::clone(&self.batches);
         let transfers = Arc::clone(&self.transfers);
         RaftPeerClient { peers, target, address, rpc, transfers, acknowledged, batches, interruptions: 0 }
     }
@@ -132,7 +134,8 @@ impl RaftPeerClient {
             request.entries.truncate(fitting(&request.entries, limit));
             payload = encode_append(request);
         }
-        let (bytes, begun) = (payload.len(), monotonic());
+        let bytes = payload.len();
+        let begun = monotonic();
         let response = self.send(self.rpc, MessageKind::Append, payload, patience(bytes)).await;
         match &response {
             Ok(_) => {
@@ -208,12 +211,15 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let (files, last) = (snapshot.snapshot.clone(), snapshot.meta.last_log_id);
+        let files = snapshot.snapshot.clone();
+        let last = snapshot.meta.last_log_id;
         // The node will need the log after the snapshot.
         let _transfer = self.transfers.begin(self.target, last.map_or(0, |id| id.index));
         let address = self.address();
         let delegation = Delegation { to: self.target, vote, covering: last.map_or(0, |id| id.index) };
-        let (peers, to, interruptions) = (&self.peers, (self.target, address.as_str()), &mut self.interruptions);
+        let peers = &self.peers;
+        let to = (self.target, address.as_str());
+        let interruptions = &mut self.interruptions;
         let sending = async {
             // If nearby members fail to reach the node this often, they may not be able to reach it at all.
             let is_asked = *interruptions < INTERRUPTIONS;
@@ -484,7 +490,8 @@ mod batches_tests {
         let entries: Vec<Entry> =
             (5..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(index), payload }).collect();
         for (count, prev_log_id, leader_commit) in [(0, None, Some(log_id(4))), (3, Some(log_id(4)), None)] {
-            let (vote, entries) = (Vote::new_committed(1, 1), entries[..count].to_vec());
+            let vote = Vote::new_committed(1, 1);
+            let entries = entries[..count].to_vec();
             let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
             assert_eq!(encode_append(&request), codec::encode(&request));
         }

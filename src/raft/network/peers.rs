@@ -220,7 +220,8 @@ impl Peers {
     pub(crate) async fn measure(&self, address: &str, to: u64, timeout: Duration) {
         let asked = monotonic();
         let reply = self.status(address, to, timeout).await;
-        let (took, own) = (monotonic().duration_since(asked), self.clocks.said());
+        let took = monotonic().duration_since(asked);
+        let own = self.clocks.said();
         if self.address(to).is_none() {
             return; // It is no member any more.
         }
@@ -329,7 +330,8 @@ impl Peers {
             return;
         };
         let refused = error.is_refusal();
-        let (now, reason) = (monotonic(), error.to_string());
+        let now = monotonic();
+        let reason = error.to_string();
         let is_known = failing.get(address).is_some_and(|known| {
             known.refused == refused && (known.reason == reason || now.duration_since(known.said) < SAY_AGAIN)
         });

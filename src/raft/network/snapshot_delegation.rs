@@ -61,7 +61,7 @@ pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<O
     for node_id in near(peers, delegation.to) {
         let Some(address) = peers.address(node_id) else { continue };
         log_info!(target_node = delegation.to, delegate = node_id, "a nearby member will send a snapshot");
-        match ask(peers, (node_id, &address), delegation).await {
+        match ask(peers, node_id, &address, delegation).await {
             Ok(reply) => return Ok(Some(reply)),
             Err(DelegationError::Interrupted(why)) => return Err(format!("node {node_id} was interrupted: {why}")),
             Err(DelegationError::Unable(why)) => {
@@ -74,7 +74,8 @@ pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<O
 
 /// The members in the region of `to`, if this node is in another region.
 fn near(peers: &Peers, to: u64) -> Vec<u64> {
-    let (heard, now) = (peers.heard(), monotonic());
+    let heard = peers.heard();
+    let now = monotonic();
     let region = heard.get(&to).and_then(|(_, said)| said.locality.region.clone());
     if region.is_none() || region == peers.announcement().locality.region {
         return Vec::new();
@@ -85,11 +86,7 @@ fn near(peers: &Peers, to: u64) -> Vec<u64> {
     near.map(|(node_id, _)| node_id).collect()
 }
 
-async fn ask(
-    peers: &Peers,
-    (node_id, address): (u64, &str),
-    delegation: &Delegation,
-) -> Result<Vec<u8>, DelegationError> {
+async fn ask(peers: &Peers, node_id: u64, address: &str, delegation: &Delegation) -> Result<Vec<u8>, DelegationError> {
     let payload = codec::encode(delegation);
     let mut is_under_way = false;
     loop {
@@ -101,9 +98,12 @@ async fn ask(
             payload.clone(),
             PROGRESS_TIMEOUT,
         );
-        let reply = asked.await.map_err(|error| match is_under_way {
-            true => DelegationError::Interrupted(error.to_string()),
-            false => DelegationError::Unable(error.to_string()),
+        let reply = asked.await.map_err(|error| {
+            if is_under_way {
+                DelegationError::Interrupted(error.to_string())
+            } else {
+                DelegationError::Unable(error.to_string())
+            }
         })?;
         let delegated: DelegationResult =
             codec::decode(&reply).map_err(|error| DelegationError::Unable(error.to_string()))?;
@@ -159,9 +159,8 @@ impl Replica {
         }
         let snapshot = self.snapshot_covering(wanted.covering).await.map_err(|error| unable(error.to_string()))?;
         let sent = send_snapshot(self.peers(), (wanted.to, &address), wanted.vote, &snapshot).await;
-        sent.map_err(|error| match error.is_refusal() {
-            true => unable(error.to_string()),
-            false => DelegationError::Interrupted(error.to_string()),
+        sent.map_err(|error| {
+            if error.is_refusal() { unable(error.to_string()) } else { DelegationError::Interrupted(error.to_string()) }
         })
     }
 
@@ -171,7 +170,8 @@ impl Replica {
         if let Some(current) = self.snapshots().current().filter(reaches) {
             return Ok(current);
         }
-        let (store, snapshots) = (Arc::clone(self.checkpoints()), Arc::clone(self.snapshots()));
+        let store = Arc::clone(self.checkpoints());
+        let snapshots = Arc::clone(self.snapshots());
         let made = blocking::aside(move || snapshots.build_aside(&*store)).await?;
         let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
         Ok(RaftSnapshot { meta, snapshot: made.files })
@@ -279,7 +279,8 @@ mod tests {
     fn an_errand_that_ends_leaves_the_record_of_a_newer_one() {
         let delegations = ActiveDelegations::default();
         let begin = |covering| delegations.begin(&Delegation { to: 3, vote: Vote::new(1, 1), covering }).0;
-        let (older, newer) = (begin(7), begin(9));
+        let older = begin(7);
+        let newer = begin(9);
         delegations.end(3, &older);
         assert_eq!(delegations.0.lock().get(&3).map(|errand| errand.asked.covering), Some(9));
         delegations.end(3, &newer);

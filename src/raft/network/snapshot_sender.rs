@@ -36,9 +36,10 @@ pub(crate) async fn send_snapshot(
     vote: Vote,
     snapshot: &Snapshot,
 ) -> Result<Vec<u8>, CallError> {
-    let (meta, files) = (&snapshot.meta, snapshot.snapshot.clone());
+    let meta = &snapshot.meta;
+    let files = snapshot.snapshot.clone();
     let all: u64 = files.list().iter().map(|file| file.bytes).sum();
-    let (kind, header, have) = match what_it_has(peers, (to, address), &files).await? {
+    let (kind, header, have) = match what_it_has(peers, to, address, &files).await? {
         Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
@@ -66,7 +67,8 @@ pub(crate) async fn send_snapshot(
 /// How many bytes of each file the other node has; `None` if its version accepts snapshots only as a whole.
 async fn what_it_has(
     peers: &Peers,
-    (to, address): (u64, &str),
+    to: u64,
+    address: &str,
     files: &SnapshotFiles,
 ) -> Result<Option<Vec<u64>>, CallError> {
     let list = codec::encode(&files.list());

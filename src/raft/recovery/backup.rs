@@ -53,7 +53,8 @@ impl BackupInfo {
         let applied: AppliedState = codec::decode(applied.ok_or_else(missing)?).map_err(damaged)?;
         let lineage: u64 = codec::decode(identity.ok_or_else(missing)?).map_err(damaged)?;
         let last = applied.last.ok_or_else(missing)?;
-        let (revision, term) = (applied.revision(), last.leader_id.term);
+        let revision = applied.revision();
+        let term = last.leader_id.term;
         Ok((Self { lineage, revision, term, chain: applied.chain }, applied))
     }
 
@@ -81,7 +82,8 @@ impl BackupState {
     /// Opens the files in `dir`, which must match `expected`.
     pub fn open(dir: &Path, expected: BackupInfo) -> Result<Self, StoreError> {
         let store = Arc::new(RocksStore::open_checkpoint(dir, StoreOptions::default())?);
-        let (applied, identity) = (store.meta(MetaKey::Applied)?, store.meta(MetaKey::Identity)?);
+        let applied = store.meta(MetaKey::Applied)?;
+        let identity = store.meta(MetaKey::Identity)?;
         let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
         found_in_it.must_be(expected)?;
         let level = ClusterSettings::read(&*store)?.level;
@@ -116,7 +118,8 @@ pub async fn restore(
     let state = Arc::new(RocksStore::open(&state_dir(into), StoreOptions::default())?);
     state.install(checkpoint)?;
     fs::remove_dir_all(checkpoint)?;
-    let (applied, identity) = (state.meta(MetaKey::Applied)?, state.meta(MetaKey::Identity)?);
+    let applied = state.meta(MetaKey::Applied)?;
+    let identity = state.meta(MetaKey::Identity)?;
     let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
     found_in_it.must_be(expected)?;
     let kept = if keep_zookies {
@@ -175,7 +178,8 @@ impl BackupFiles {
 impl Replica {
     /// Returns the current state. Reads, for the checksums, the files that the last snapshot did not have.
     pub async fn state_files(&self) -> io::Result<BackupFiles> {
-        let (store, snapshots) = (Arc::clone(self.checkpoints()), Arc::clone(self.snapshots()));
+        let store = Arc::clone(self.checkpoints());
+        let snapshots = Arc::clone(self.snapshots());
         let made = blocking::aside(move || snapshots.build_aside(&*store)).await?;
         let nothing = || io::Error::other("nothing is applied yet, so there is nothing to back up");
         let last = made.state.last.ok_or_else(nothing)?;

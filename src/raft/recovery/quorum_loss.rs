@@ -181,7 +181,8 @@ impl Survivor {
         state.install(&checkpoint)?;
         fs::remove_dir_all(&checkpoint)?;
         let mut applier = Applier::open(Arc::clone(&state))?;
-        let (mut from, end) = (self.report.applied.index() + 1, self.report.last.index() + 1);
+        let mut from = self.report.applied.index() + 1;
+        let end = self.report.last.index() + 1;
         while from < end {
             let piece = self.log.read(from, end, PIECE_BYTES)?;
             let Some(last) = piece.last() else {
@@ -232,7 +233,8 @@ async fn tail(log: &mut LogStore, node_id: u64, applied: LogId) -> Result<LogTai
 /// The members according to the last entry about them, committed or not.
 fn members_at_the_end(log: &LogStore, applied: &AppliedState, last: LogId) -> io::Result<StoredMembership> {
     let mut members = applied.membership.clone();
-    let (mut from, end) = (applied.revision().index() + 1, last.index + 1);
+    let mut from = applied.revision().index() + 1;
+    let end = last.index + 1;
     while from < end {
         let piece = log.read(from, end, PIECE_BYTES)?;
         let Some(next) = piece.last().map(|entry| entry.log_id.index + 1) else { break };

@@ -75,7 +75,8 @@ fn state_in(dir: &Path) -> AppliedState {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_whole_log_is_kept_and_the_members_are_one() {
-    let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 6).await;
     let survivor = survivor(dir.path()).await.unwrap();
     let report = survivor.report().clone();
@@ -97,7 +98,8 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_founded_leads_itself_in_a_later_term() {
-    let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
     let membership = survivor(dir.path()).await.unwrap().found(NEW, into.path()).await.unwrap();
     let announcement = Announcement { levels: SupportedLevels::of_this_program(), ..Announcement::none() };
@@ -119,7 +121,8 @@ async fn what_is_founded_leads_itself_in_a_later_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_contradict_what_was_committed_are_left_out() {
-    let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let into = tempfile::tempdir().unwrap();
     let mut committed = entries(4, 3);
     committed.extend((4..=5).map(|index| Entry { log_id: log_id(6, index), payload: admission(index) }));
     node(dir.path(), &entries(4, 9), 0).await;
@@ -167,7 +170,9 @@ async fn a_node_that_cannot_stand_for_its_cluster_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again() {
-    let (dir, sent, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let sent = tempfile::tempdir().unwrap();
+    let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
     let old = state_in(dir.path());
     let files = sent.path().join("files");
@@ -193,7 +198,8 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     assert_eq!(kin(into.path()), [PreviousCluster { lineage: OLD.lineage, through: Revision::new(10) }]);
 
     // A backup that does not match the manifest is refused, and without `keep_zookies` no previous is stored.
-    let (other, stranger) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let other = tempfile::tempdir().unwrap();
+    let stranger = tempfile::tempdir().unwrap();
     checkpoint();
     assert!(restore(&files, other.path(), NEW, BackupInfo { term: 5, ..said }, true).await.is_err());
     checkpoint();

@@ -85,7 +85,8 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
 /// the number of bytes of the state that are not written yet.
 pub(super) fn room(folder: &Path, in_memory: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(folder)?;
-    let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), in_memory.saturating_add(ROOM));
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = in_memory.saturating_add(ROOM);
     if free >= needed {
         return Ok(());
     }
@@ -255,7 +256,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn what_a_member_needs_that_catches_up_is_not_purged() {
         const HAS: u64 = 5;
-        let (dir, has) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(HAS)));
+        let dir = tempfile::tempdir().unwrap();
+        let has = Arc::new(AtomicU64::new(HAS));
         let replica = leader(dir.path(), slow_member(Arc::clone(&has))).await;
         write(&replica).await;
         let added = ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]));

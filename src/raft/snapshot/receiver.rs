@@ -103,7 +103,8 @@ impl IncomingFolder {
         have.resize(files.len(), 0);
         fs::create_dir_all(&self.folder)?;
         let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
-        let (bytes, total) = (have.iter().sum(), files.iter().map(|file| file.bytes).sum());
+        let bytes = have.iter().sum();
+        let total = files.iter().map(|file| file.bytes).sum();
         let told =
             ProgressPublisher { arrival: Arc::clone(&self.arrival), now: SnapshotProgress { from: 0, bytes, total } };
         told.tell();

@@ -82,7 +82,8 @@ fn visit(
 ) -> Result<(), StoreError> {
     let corrupt = || StoreError::Corrupt { place: "sources", what: "a key that is not text".into() };
     let from = after.map_or_else(|| beginning(kind, number), |after| numbered(kind, number, &format!("{after}\0")));
-    let (until, mut result) = (beginning(kind, number + 1), Ok(()));
+    let until = beginning(kind, number + 1);
+    let mut result = Ok(());
     ledger.kept(store, &from, &until, &mut |key, value| {
         let rest = key.get(9..).and_then(|rest| std::str::from_utf8(rest).ok());
         match rest.ok_or_else(corrupt).and_then(|rest| visit(rest, value)) {
@@ -126,7 +127,9 @@ pub(super) fn deleted_before(
     until: TimestampMs,
     most: usize,
 ) -> Result<Vec<RowName>, StoreError> {
-    let (from, mut found, mut wrong) = (beginning(DELETED, number), Vec::new(), false);
+    let from = beginning(DELETED, number);
+    let mut found = Vec::new();
+    let mut wrong = false;
     let until = [from.as_slice(), &until.0.to_be_bytes()].concat();
     ledger.kept(store, &from, &until, &mut |key, _| {
         let row = key.get(17..).and_then(|rest| RowName::kept(std::str::from_utf8(rest).ok()?));
@@ -176,7 +179,8 @@ mod tests {
 
     #[test]
     fn the_bytes_are_as_documented() {
-        let (source, row) = (SourceName::new("crm").unwrap(), RowName::new("t", "1").unwrap());
+        let source = SourceName::new("crm").unwrap();
+        let row = RowName::new("t", "1").unwrap();
         let tuple = TupleKey {
             resource: ObjectRef::new("document", "plan").unwrap(),
             relation: RelationName::new("viewer").unwrap(),

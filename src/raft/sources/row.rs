@@ -154,15 +154,18 @@ impl Row {
             if *format != FORMAT {
                 return None;
             }
-            let (round, version) = (take_number(from)?, take_version(from)?);
+            let round = take_number(from)?;
+            let version = take_version(from)?;
             let state = match *state {
                 0 => RowState::Applied(take_tuples(from)?),
                 1 => {
-                    let (since, reason) = (TimestampMs(take_number(from)?), take_text(from)?.to_owned());
+                    let since = TimestampMs(take_number(from)?);
+                    let reason = take_text(from)?.to_owned();
                     RowState::Unaccepted { tuples: take_tuples(from)?, reason, since }
                 }
                 2..=4 => {
-                    let (since, reason) = (TimestampMs(take_number(from)?), take_text(from)?.to_owned());
+                    let since = TimestampMs(take_number(from)?);
+                    let reason = take_text(from)?.to_owned();
                     match *state {
                         2 => RowState::Waits { reason, since },
                         3 => RowState::Failed { reason, since },
@@ -218,7 +221,8 @@ pub(crate) fn put_qualifiers(to: &mut Vec<u8>, Qualifiers { caveat, expires_at }
 }
 
 pub(crate) fn take_number(from: &mut &[u8]) -> Option<u64> {
-    let (mut number, mut shift) = (0_u64, 0_u32);
+    let mut number = 0_u64;
+    let mut shift = 0_u32;
     loop {
         let (byte, rest) = from.split_first()?;
         *from = rest;
@@ -303,9 +307,13 @@ pub fn unsent_rows(
     place: (&dyn KeyValues, StoreId, u64),
     after: Option<&str>,
     round: u64,
-    (most, looked_at): (usize, usize),
+    most: usize,
+    looked_at: usize,
 ) -> Result<(Vec<RowName>, Option<RowName>), StoreError> {
-    let (mut found, mut last, mut bytes, mut looked) = (Vec::new(), None, 0, 0);
+    let mut found = Vec::new();
+    let mut last = None;
+    let mut bytes = 0;
+    let mut looked = 0;
     keys::visit_rows(place, after, &mut |name, record| {
         looked += 1;
         if is_unsent(record, round)? {
@@ -362,7 +370,8 @@ mod tests {
         let caveat = CaveatUse { name: "on_call".into(), context_json: "{}".into() };
         let limited = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(u64::MAX)) };
         let tuples = vec![tuple(Qualifiers::default()), tuple(limited)];
-        let (reason, since) = ("why".to_owned(), TimestampMs(1 << 40));
+        let reason = "why".to_owned();
+        let since = TimestampMs(1 << 40);
         let states = [
             RowState::Applied(tuples.clone()),
             RowState::Unaccepted { tuples, reason: reason.clone(), since },

@@ -236,7 +236,8 @@ pub fn find_source(
 
 /// Returns the sources of a store, sorted by name.
 pub fn sources(ledger: &dyn KeyValues, store: StoreId) -> Result<Vec<(SourceName, SourceState)>, StoreError> {
-    let ((from, until), mut found) = (keys::of_sources(), Vec::new());
+    let (from, until) = keys::of_sources();
+    let mut found = Vec::new();
     ledger.kept(store, &from, &until, &mut |key, value| {
         found.push((key[1..].to_vec(), value.to_vec()));
         ControlFlow::Continue(())

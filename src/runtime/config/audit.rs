@@ -137,7 +137,8 @@ impl AuditSection {
         let collector = collector.transpose().map_err(|problem| invalid("audit.endpoint", problem))?;
         let policy = self.policy()?;
         if target.is_some() || collector.is_some() {
-            let (instance, required) = (instance.to_owned(), self.required);
+            let instance = instance.to_owned();
+            let required = self.required;
             return Ok(Some(AuditOptions { target, collector, instance, required, policy, ..AuditOptions::default() }));
         }
         // Whoever sets these relies on lines.

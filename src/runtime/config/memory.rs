@@ -175,7 +175,8 @@ mod tests {
         }
         assert_eq!(MemorySize::Mib(3).bytes(), 3 << 20);
         assert_eq!(MemorySize::Percent(0).bytes(), 0);
-        let (some, more) = (MemorySize::Percent(10).bytes(), MemorySize::Percent(20).bytes());
+        let some = MemorySize::Percent(10).bytes();
+        let more = MemorySize::Percent(20).bytes();
         assert!(some > 1 << 20 && more > some && more < 1 << 50);
     }
 

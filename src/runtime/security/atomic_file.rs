@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn a_file_is_replaced_with_its_permissions_or_not_at_all() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (path, link) = (folder.path().join("file"), folder.path().join("link"));
+        let path = folder.path().join("file");
+        let link = folder.path().join("link");
         let add = |path: &Path, word: &str| replace_file(path, |text| Ok::<_, io::Error>(format!("{text}{word}")));
         add(&path, "a").expect("a new file");
         assert_eq!((fs::read_to_string(&path).expect("text").as_str(), mode(&path)), ("a", 0o600));

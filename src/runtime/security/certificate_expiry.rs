@@ -119,13 +119,14 @@ mod tests {
 
     #[test]
     fn the_end_is_that_of_whatever_ends_first() {
-        let (day, now) =
-            (Duration::from_secs(24 * 3600), SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970"));
+        let day = Duration::from_secs(24 * 3600);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         let at = |days: u32| Duration::from_secs(now.as_secs()) + day * days;
         let root_key = key();
         let root = params(at(900), true).self_signed(&root_key).expect("an authority");
         let issuer = Issuer::new(params(at(900), true), root_key);
-        let (between_key, until) = (key(), at(20));
+        let between_key = key();
+        let until = at(20);
         let between = params(until, true).signed_by(&between_key, &issuer).expect("an authority below it");
         let leaf = |until| {
             let own = key();

@@ -173,7 +173,8 @@ impl Admission {
 
     fn refuse(&self, table: &mut ConnectionTable, why: CloseReason, from: SocketAddr) {
         if table.may_tell() {
-            let (listener, limits) = (self.listener, self.limits);
+            let listener = self.listener;
+            let limits = self.limits;
             log_warn!(listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
         }
         self.count(why);

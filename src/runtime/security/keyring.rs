@@ -229,7 +229,9 @@ impl Keyring {
 
     /// Takes the keys and issuers of the file into use, and returns whether they changed.
     fn read(&self) -> Result<bool, KeyringError> {
-        let (mut known, mut tokens, mut has_issuers) = (self.fixed.clone(), None, false);
+        let mut known = self.fixed.clone();
+        let mut tokens = None;
+        let mut has_issuers = false;
         if let Some(file) = &self.file {
             let (current, (keys, issuers)) = (self.current.read().clone(), key_file::read_all(file)?);
             for (entry, hash) in keys {
@@ -527,7 +529,8 @@ mod tests {
              only.write = { types = [\"document\"], stores = [\"acme\"] }\n",
         );
         assert!(keyring.reload().expect("valid"));
-        let (read, write) = (holder(Scope::Read), holder(Scope::Write));
+        let read = holder(Scope::Read);
+        let write = holder(Scope::Write);
         assert!(read.binding.covers("payment") && read.stores.is_none());
         assert!(write.binding.covers("document") && !write.binding.covers("payment") && write.stores.is_some());
         assert!(Arc::ptr_eq(&read.usage, &write.usage), "the rate is that of the key");
@@ -545,7 +548,8 @@ mod tests {
             keyring.keep_in(folder.path());
             keyring
         };
-        let (before, first) = (now_s(), start());
+        let before = now_s();
+        let first = start();
         first.admit(Some(&key), Scope::Admin).expect_err("it lacks the scope, but somebody has it");
         first.reload().expect("valid");
         let uses = first.uses();

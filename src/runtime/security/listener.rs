@@ -116,7 +116,9 @@ async fn take(listener: TcpListener, settings: ListenerSettings, sender: mpsc::S
             }
             continue;
         };
-        let (acceptor, sender, proves) = (TlsAcceptor::from(tls.server()), sender.clone(), tls.asks_for_certificates());
+        let acceptor = TlsAcceptor::from(tls.server());
+        let sender = sender.clone();
+        let proves = tls.asks_for_certificates();
         handshakes.spawn(async move {
             let Some(stream) = shake_hands(acceptor, connection, &place).await else { return };
             if proves {
@@ -182,7 +184,8 @@ mod tests {
         async fn new(limits: ConnectionLimits, asks: bool) -> Self {
             let folder = tempfile::tempdir().expect("a folder");
             let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
-            let (certificate, key) = (folder.path().join("c.pem"), folder.path().join("c.key"));
+            let certificate = folder.path().join("c.pem");
+            let key = folder.path().join("c.key");
             std::fs::write(&certificate, made.cert.pem()).expect("writable");
             std::fs::write(&key, made.signing_key.serialize_pem()).expect("writable");
             let files = TlsFiles { ca: asks.then(|| certificate.clone()), certificate, key };
@@ -208,9 +211,10 @@ mod tests {
                 .with_safe_default_protocol_versions()
                 .expect("there are versions")
                 .with_root_certificates(self.roots.clone());
-            let config = match shows {
-                true => builder.with_client_auth_cert(vec![self.certificate.clone()], self.key.clone_key()),
-                false => Ok(builder.with_no_client_auth()),
+            let config = if shows {
+                builder.with_client_auth_cert(vec![self.certificate.clone()], self.key.clone_key())
+            } else {
+                Ok(builder.with_no_client_auth())
             };
             let connection = TcpStream::connect(self.listener.address()).await.expect("the system takes it");
             let name = ServerName::try_from("localhost").expect("a name");

@@ -83,7 +83,8 @@ pub(super) fn check(
 
 /// The holder in a scope that has these limits.
 pub(super) fn limited(holder: &KeyHolder, scope: Scope, limits: ScopeLimits) -> KeyHolder {
-    let (ScopeLimits { types, stores, calls }, mut points) = (limits, Arc::clone(&holder.points));
+    let ScopeLimits { types, stores, calls } = limits;
+    let mut points = Arc::clone(&holder.points);
     if let (Scope::Edge, Some(types)) = (scope, &types) {
         let is_in_both = |one: &&TypeName| points.types.as_ref().is_none_or(|earlier| earlier.contains(one));
         let types = Some(types.iter().filter(is_in_both).cloned().collect());

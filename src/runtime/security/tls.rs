@@ -263,7 +263,8 @@ mod tests {
     #[test]
     fn what_cannot_be_used_is_named() {
         let folder = Folder::new();
-        let (one, other) = (folder.issue("one"), folder.issue("other"));
+        let one = folder.issue("one");
+        let other = folder.issue("other");
         let absent = folder.0.path().join("absent.pem");
         let empty = folder.0.path().join("empty.pem");
         fs::write(&empty, "nothing here").expect("writable");
@@ -290,7 +291,8 @@ mod tests {
         let folder = Folder::new();
         let files = folder.issue("node");
         let tls = Tls::load(files.clone(), Protocol::Http1).expect("good files");
-        let (first, server) = (tls.pem(), tls.server());
+        let first = tls.pem();
+        let server = tls.server();
         assert!(!tls.reload().expect("unchanged") && Arc::ptr_eq(&first, &tls.pem()));
         fs::write(&files.certificate, "half a cert").expect("writable");
         tls.reload().expect_err("the certificate is damaged");

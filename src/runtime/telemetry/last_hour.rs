@@ -105,7 +105,8 @@ fn latency(before: &Counts, now: &Counts) -> Option<Latency> {
     let counts = || now.iter().zip(before).map(|(now, before)| now - before);
     let calls: u64 = counts().sum();
     let percentile = |percent: u64| {
-        let (rank, mut seen) = ((calls * percent).div_ceil(100).max(1), 0);
+        let rank = (calls * percent).div_ceil(100).max(1);
+        let mut seen = 0;
         let reaches = |count| {
             seen += count;
             seen >= rank
@@ -228,7 +229,9 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_the_calls_between_two_readings() {
-        let (fast, slow, earlier) = (Duration::from_micros(300), Duration::from_millis(40), Duration::from_secs(9));
+        let fast = Duration::from_micros(300);
+        let slow = Duration::from_millis(40);
+        let earlier = Duration::from_secs(9);
         let mut before = [0; BUCKETS];
         before[bucket(earlier)] = 1_000;
         assert_eq!(latency(&before, &before), None);
@@ -243,7 +246,8 @@ mod tests {
 
     /// The reading after so many seconds of a process that keeps half a core busy with one check a second.
     fn reading(start: Instant, seconds: u64) -> Reading {
-        let (passed, mut checks) = (Duration::from_secs(seconds), [0; BUCKETS]);
+        let passed = Duration::from_secs(seconds);
+        let mut checks = [0; BUCKETS];
         checks[20] = seconds;
         Reading {
             taken: start + passed,
@@ -258,7 +262,8 @@ mod tests {
 
     #[test]
     fn an_hour_is_kept_with_one_sample_a_minute() {
-        let (start, hour) = (Instant::now(), LastHour::default());
+        let start = Instant::now();
+        let hour = LastHour::default();
         let mut sampler = Sampler::new(reading(start, 0));
         for seconds in (5..=90 * 60 + 20).step_by(5) {
             hour.add(sampler.take(reading(start, seconds)));

@@ -619,7 +619,8 @@ mod tests {
         METRICS.sources.count("stored");
         METRICS.sources.set("held", 0);
         drop(METRICS.role.get_or_create(&RoleLabels { role: "leader" }));
-        let (region, zone) = ("north".to_owned(), String::new());
+        let region = "north".to_owned();
+        let zone = String::new();
         drop(METRICS.locality.get_or_create(&LocalityLabels { region, zone }));
         drop(METRICS.position.get_or_create(&PositionLabels { position: "log" }));
         drop(METRICS.member_lag.get_or_create(&MemberLabels { member: 1 }));

@@ -233,7 +233,8 @@ mod tests {
             let request = tracing::trace_span!(target: TRACE, "request");
             continue_trace(&request, PARENT);
             let part = request.in_scope(|| part_of_trace!("part"));
-            let (first, second) = (traceparent(&request), traceparent(&part));
+            let first = traceparent(&request);
+            let second = traceparent(&part);
             assert_eq!(first[..36], PARENT[..36]);
             assert_eq!((&second[..36], &second[52..]), (&PARENT[..36], "-01"), "sampled as the client wishes");
             assert!(first != second && first != PARENT);

@@ -192,7 +192,8 @@ async fn join(
             None => {
                 let address = node.address().clone();
                 let announcement = node.announcement();
-                let membership = quorate_raft::request_admission(node.connections(), peers, address, announcement).await?;
+                let membership =
+                    quorate_raft::request_admission(node.connections(), peers, address, announcement).await?;
                 transition.become_member(membership, Origin::Join).await.map_err(internal)?
             }
         },
@@ -210,12 +211,13 @@ async fn join(
         return Err(Error::new(ErrorCode::WrongState, MESSAGE));
     }
     report(replica, reports, JoinStage::Admitted);
-    let (address, voter) = (node.address().clone(), join_as == JoinAs::Voter);
+    let address = node.address().clone();
+    let voter = join_as == JoinAs::Voter;
     let promotion = async {
         loop {
             let had = arrived(replica);
             let until = Instant::now() + JOIN_IDLE_TIMEOUT;
-            match quorate_raft::request_promotion(replica, peers, address.clone(), voter, until).await {
+            match raft::request_promotion(replica, peers, address.clone(), voter, until).await {
                 Ok(()) => break,
                 Err(_) if arrived(replica) != had => {}
                 Err(why) => return Err(why),
@@ -337,7 +339,8 @@ pub(super) fn own_status(node: &Node) -> ClusterStatus {
 /// The warning for a disk with little room; `None` if it has enough.
 fn nearly_full(DiskSpace { free_bytes, total_bytes }: DiskSpace) -> Option<Warning> {
     (free_bytes < DISK_WARNING_BYTES.min(total_bytes / 20)).then(|| {
-        let (free, total) = (free_bytes >> 20, total_bytes >> 20);
+        let free = free_bytes >> 20;
+        let total = total_bytes >> 20;
         WarningKind::DiskFull.says(format!("the disk with the data folder has {free} MiB free of {total}: make room"))
     })
 }

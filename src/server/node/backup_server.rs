@@ -48,7 +48,8 @@ impl BackupServer {
     async fn run(dir: &Path, expected: BackupInfo, taken: TimestampMs) -> Result<Self, ServeError> {
         let state = BackupState::open(dir, expected).map_err(|error| ServeError::Start(error.to_string()))?;
         let log_time = state.applied.cluster_time;
-        let (applied, removed) = (watch::channel(state.applied).1, watch::channel(false).1);
+        let applied = watch::channel(state.applied).1;
+        let removed = watch::channel(false).1;
         let changes = ReplicaChanges::of(Arc::clone(&state.store) as _, applied, removed);
         let services = Arc::new(Services::new(ServiceLimits {
             concurrent_evaluations: EVALUATIONS,

@@ -71,7 +71,8 @@ impl DataDir {
     }
 
     fn decide_founding_by_steps(&self, identity: Identity, reached: StepHook<'_>) -> Result<(), IdentityError> {
-        let (making, made) = (self.path().join(PARTIAL_DIR), self.path().join(COMPLETE_DIR));
+        let making = self.path().join(PARTIAL_DIR);
+        let made = self.path().join(COMPLETE_DIR);
         write_identity(&making, identity)?;
         sync_tree(&making)?;
         reached(SwapStep::Made)?;
@@ -89,7 +90,8 @@ impl DataDir {
     }
 
     fn place(&self, reached: StepHook<'_>) -> Result<(), IdentityError> {
-        let (dir, made) = (self.path(), self.path().join(COMPLETE_DIR));
+        let dir = self.path();
+        let made = self.path().join(COMPLETE_DIR);
         // The identities are exchanged last: until then, they show that old data is left to set aside, and its folder.
         let old = match read_identity(&made)? {
             Some(new) => read_identity(dir)?.filter(|old| *old != new),
@@ -210,7 +212,8 @@ mod tests {
                     }
                 }
                 let data = DataDir::open(home.path()).unwrap();
-                let (identity, found) = (data.identity().unwrap(), content(home.path()));
+                let identity = data.identity().unwrap();
+                let found = content(home.path());
                 if stop == Some(SwapStep::Made) {
                     let old = with_old.then_some(OLD);
                     let kept = if with_old { ["old"; 3] } else { [""; 3] };

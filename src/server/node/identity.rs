@@ -167,7 +167,8 @@ fn create(path: &Path) -> io::Result<()> {
 
 /// Writes the identity file of a directory, durably and in one step.
 pub(super) fn write_identity(dir: &Path, identity: Identity) -> Result<(), IdentityError> {
-    let (path, temporary) = (dir.join("identity"), dir.join("identity.tmp"));
+    let path = dir.join("identity");
+    let temporary = dir.join("identity.tmp");
     let Identity { membership: NodeIdentity { lineage, node_id }, origin } = identity;
     let record = Record { format: FORMAT, lineage: format!("{lineage:016x}"), node_id, origin };
     let text = toml::to_string(&record).expect("a flat record of numbers and names is always TOML");

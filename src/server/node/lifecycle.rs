@@ -104,7 +104,8 @@ impl Node {
         connections: Arc<Connections>,
         raft: Handle,
     ) -> Self {
-        let (region, zone) = (config.node.region.clone(), config.node.zone.clone());
+        let region = config.node.region.clone();
+        let zone = config.node.zone.clone();
         METRICS.locality.get_or_create(&LocalityLabels { region, zone }).set(1);
         Self {
             config,
@@ -176,7 +177,8 @@ impl Node {
     }
 
     async fn start(&self, identity: Identity) -> Result<&Member, LifecycleError> {
-        let (raft, history) = (&self.config.raft, &self.config.history);
+        let raft = &self.config.raft;
+        let history = &self.config.history;
         let options = ReplicaOptions {
             dir: self.data.path().to_owned(),
             membership: identity.membership,
@@ -198,7 +200,8 @@ impl Node {
             graph_bytes: self.config.cache.graph.bytes(),
             announcement: self.announcement(),
         };
-        let (connections, address) = (self.connections(), self.address.clone());
+        let connections = self.connections();
+        let address = self.address.clone();
         let open = async move {
             let replica = Replica::open(options, connections).await?;
             match identity.origin {
@@ -222,7 +225,8 @@ impl Node {
         let changes = Arc::new(ReplicaChanges::new(&replica));
         self.services.attach_points(Arc::clone(replica.points()));
         self.services.attach(Arc::clone(&views) as _, log, changes);
-        let (fresh, services) = (Arc::clone(&views), Arc::clone(&self.services));
+        let fresh = Arc::clone(&views);
+        let services = Arc::clone(&self.services);
         tokio::spawn(async move {
             fresh.catch_up().await;
             // At once: clients that wait for the node need not wait for the next check in `tell_readiness`.

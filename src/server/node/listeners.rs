@@ -94,8 +94,11 @@ impl BoundListeners {
             take(self.peer, "peer", Protocol::Http2, CONNECTIONS, &secrets.peer)?
         };
         let grpc = take(self.client, "client", Protocol::Http2, of_clients, &secrets.grpc)?;
-        let (gateway, console, metrics) = (gateway.transpose()?, console.transpose()?, metrics.transpose()?);
-        let (gateway_address, allowed_origins) = (self.gateway_address, self.allowed_origins);
+        let gateway = gateway.transpose()?;
+        let console = console.transpose()?;
+        let metrics = metrics.transpose()?;
+        let gateway_address = self.gateway_address;
+        let allowed_origins = self.allowed_origins;
         let connection_age = self.limits.connection_age();
         let listeners = Listeners { grpc, gateway, gateway_address, allowed_origins, console, metrics, connection_age };
         Ok((peer, listeners, announcement))
@@ -130,7 +133,8 @@ fn advertised(configured: &str, listener: &TcpListener) -> String {
 pub(super) fn public_address(gateway: &TcpListener, client: &str, has_tls: bool) -> Option<PublicAddress> {
     let at = gateway.local_addr().ok()?;
     PublicAddress::of_listener(at, has_tls).or_else(|| {
-        let (scheme, host) = (if has_tls { "https" } else { "http" }, client.rsplit_once(':')?.0);
+        let scheme = if has_tls { "https" } else { "http" };
+        let host = client.rsplit_once(':')?.0;
         format!("{scheme}://{host}:{}", at.port()).parse().ok()
     })
 }
@@ -149,7 +153,8 @@ impl ReadyLine {
         let state = if member { "member" } else { "waiting" };
         let others = [("gateway", self.gateway), ("console", self.console), ("metrics", self.metrics)];
         let others = others.into_iter().filter_map(|(name, at)| at.map(|at| format!(" {name}={at}")));
-        let (NodeAddress { client, peer }, others) = (&self.address, others.collect::<String>());
+        let NodeAddress { client, peer } = &self.address;
+        let others = others.collect::<String>();
         print_ready(format!("ready client={client} peer={peer}{others} state={state}"));
     }
 }

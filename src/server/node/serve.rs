@@ -81,7 +81,8 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let services = Arc::new(Services::new(limits));
     let peer_services = PeerServer::default();
     let connections = Arc::new(Connections::new(secrets.peer.clone()));
-    let (shared, answering) = (Arc::clone(&services), peer_services.clone());
+    let shared = Arc::clone(&services);
+    let answering = peer_services.clone();
     let node = Arc::new(Node::new(config, data, address, shared, answering, connections, raft.clone()));
     let told = Arc::downgrade(&node);
     peer_services

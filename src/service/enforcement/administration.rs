@@ -72,7 +72,8 @@ impl Services {
         // Without a cluster there are no points.
         let Some(points) = self.points() else { return Ok(Enforcement { enforced: true, ..Enforcement::default() }) };
         let begun = monotonic();
-        let (views, Zookie { store, revision: at, .. }) = (self.views()?, zookie);
+        let views = self.views()?;
+        let Zookie { store, revision: at, .. } = zookie;
         // Only a state that has the entry shows what it was.
         if !points.has_applied(at, call.deadline).await {
             METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome: "missing" }).inc();
@@ -171,7 +172,7 @@ impl Services {
                     if !waiter.waits() {
                         return Err(Error::new(ErrorCode::DeadlineExceeded, "the scope could not be read in time"));
                     }
-                    let (rows, next) = page(basis.view.as_ref(), (&resource_type, &relations), after.as_ref())?;
+                    let (rows, next) = page(basis.view.as_ref(), &resource_type, &relations, after.as_ref())?;
                     rows.iter().for_each(|row| digest.add(&row.tuple));
                     after = next;
                     if after.is_none() {

@@ -57,7 +57,8 @@ impl Services {
         words: BoxStream<'static, Result<PointMessage, Error>>,
     ) -> Result<PointStream, Error> {
         follow.bounds.check(&follow.questions)?;
-        let (held, questions) = (self.held(call, &follow).await?, follow.questions.clone());
+        let held = self.held(call, &follow).await?;
+        let questions = follow.questions.clone();
         let continues = held.is_some();
         let basis = match held {
             Some(basis) => basis,
@@ -69,7 +70,8 @@ impl Services {
         let RelationScope { relations, judges, schema } = first;
         let terms = self.stream_terms(call, "start a new stream from the last confirmed state");
         let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
-        let (wanted, connected) = (watch::Sender::new(Revision::ZERO), watch::Sender::new(None));
+        let wanted = watch::Sender::new(Revision::ZERO);
+        let connected = watch::Sender::new(None);
         let at = basis.view.revision();
         let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
         let mut follower = PointFeed {
@@ -133,7 +135,8 @@ impl Services {
             }
             Err(error) => return Err(error),
         };
-        let (source, store) = (self.changes()?, call.store);
+        let source = self.changes()?;
+        let store = call.store;
         match self.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
             Ok(_) => Ok(Some(basis)),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
@@ -192,11 +195,14 @@ impl PointFeed {
         drop(basis);
         self.tell_settings(events).await?;
         events.room().await?.send(PointEvent::Loaded { index: self.at, time: self.views.now() });
-        let (mut said, mut has_changed, mut foresight) = (Revision::ZERO, false, AckPrediction::default());
+        let mut said = Revision::ZERO;
+        let mut has_changed = false;
+        let mut foresight = AckPrediction::default();
         let mut ticks = tokio::time::interval(PROGRESS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let (at, awaited) = (self.at, self.awaited());
+            let at = self.at;
+            let awaited = self.awaited();
             let wanted = awaited.max(*self.wanted.borrow_and_update());
             foresight.learn(awaited);
             let is_news = std::mem::take(&mut has_changed);
@@ -302,7 +308,8 @@ impl PointFeed {
     /// Sends all who are suspended in the state of `basis`.
     async fn tell_suspended(&self, events: &Events, basis: &ReadContext) -> Result<(), StreamError> {
         if self.knows_suspensions {
-            let (at, suspended) = (basis.view.revision(), basis.suspended.clone());
+            let at = basis.view.revision();
+            let suspended = basis.suspended.clone();
             for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
                 events.room().await?.send(PointEvent::Suspensions(page));
             }
@@ -407,7 +414,8 @@ impl PointFeed {
     ) -> Result<(ReadContext, RelationScope), StreamError> {
         let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
         let basis = events.while_read(self.services.basis(call, requirement)).await?;
-        let (begun, questions) = (basis.clone(), self.questions.clone());
+        let begun = basis.clone();
+        let questions = self.questions.clone();
         let now = self.step(events, move |_: &CancelToken| needed(&begun, &questions, false)).await?;
         Ok((basis, now))
     }
@@ -418,8 +426,9 @@ impl PointFeed {
             let of_type = Arc::new((resource_type, relations));
             let mut after = None;
             loop {
-                let (view, of_type) = (Arc::clone(&basis.view), Arc::clone(&of_type));
-                let read = move |_: &CancelToken| page(view.as_ref(), (&of_type.0, &of_type.1), after.as_ref());
+                let view = Arc::clone(&basis.view);
+                let of_type = Arc::clone(&of_type);
+                let read = move |_: &CancelToken| page(view.as_ref(), &of_type.0, &of_type.1, after.as_ref());
                 let (rows, next) = self.step(events, read).await?;
                 if !rows.is_empty() {
                     events.room().await?.send(PointEvent::Relationships(rows));
@@ -478,7 +487,8 @@ impl PointFeed {
     /// The revision up to which nothing new concerns the point, and whether that is all that there is.
     async fn read_quietly(&self) -> Option<(Revision, bool)> {
         self.changes.applied_after(self.at).await.ok()?;
-        let (store, after) = (self.call.store, self.at);
+        let store = self.call.store;
+        let after = self.at;
         let changes = match self.changes.remembered(store, after, TRANSACTIONS_AT_ONCE).ok()? {
             Some(known) => known,
             None => {

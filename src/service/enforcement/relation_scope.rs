@@ -85,7 +85,8 @@ pub(super) fn by_type(relations: &Relations) -> BTreeMap<TypeName, BTreeSet<Rela
 /// Some relationships of a type, those of `relations`, and the position to continue after; `None` at the end.
 pub(super) fn page(
     view: &dyn ReadView,
-    (resource_type, relations): (&TypeName, &BTreeSet<RelationName>),
+    resource_type: &TypeName,
+    relations: &BTreeSet<RelationName>,
     after: Option<&TupleKey>,
 ) -> Result<(Vec<TupleRow>, Option<TupleKey>), Error> {
     let filter = TupleFilter { resource_type: Some(resource_type.clone()), ..TupleFilter::default() };

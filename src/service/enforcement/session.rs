@@ -160,7 +160,8 @@ impl PointSession {
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         let NewPoint { instance, name, version, successor_of, max_staleness } = point;
-        let (bounds, most) = (&self.follow.bounds, u32::try_from(limits::POINTS).unwrap_or(u32::MAX));
+        let bounds = &self.follow.bounds;
+        let most = u32::try_from(limits::POINTS).unwrap_or(u32::MAX);
         let register = RegisterPoint {
             instance,
             name,
@@ -176,7 +177,7 @@ impl PointSession {
         let max_staleness = max_staleness.filter(|_| has_unawaited);
         let known = (!self.is_refused).then(|| registered(&points.table(), store, &register, max_staleness)).flatten();
         if let Some(at) = known {
-            return Ok(self.connect(points, (instance, at), max_staleness));
+            return Ok(self.connect(points, instance, at, max_staleness));
         }
         let change = match max_staleness {
             None => PointChange::Register(register),
@@ -189,20 +190,21 @@ impl PointSession {
         let settled = settled::<ChangePoints>(self.services.propose(call, change.into()).await?)?;
         let at = settled.outcome.map_err(refused)?.unwrap_or(settled.revision);
         if self.follow.keeps_to_scope {
-            let known = points.registration((instance, at), call.deadline).await;
+            let known = points.registration(instance, at, call.deadline).await;
             let asks = self.follow.questions.iter().map(ToString::to_string);
             if known.is_some_and(|known| !asks.eq(known.questions.iter().cloned())) {
                 return Err(Error::new(ErrorCode::InvalidArgument, OTHER_QUESTIONS));
             }
         }
-        Ok(self.connect(points, (instance, at), max_staleness))
+        Ok(self.connect(points, instance, at, max_staleness))
     }
 
     /// From now on, the messages of the point to this node count.
     fn connect(
         &self,
         points: &Arc<EnforcementPoints>,
-        (instance, at): (u64, Revision),
+        instance: u64,
+        at: Revision,
         max_staleness: Option<Duration>,
     ) -> PointEvent {
         let account = (Arc::clone(&self.account), self.follow.keeps_to_scope);

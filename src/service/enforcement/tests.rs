@@ -201,7 +201,8 @@ async fn a_digest_is_of_what_a_point_needs_at_that_index() {
         services.digest_scope(call(), questions, at, &PointLimits::default()).await.expect("readable")
     };
     let last = Revision::new(index.index() + 1);
-    let (before, after) = (digest("document", index).await, digest("document", last).await);
+    let before = digest("document", index).await;
+    let after = digest("document", last).await;
     assert_eq!((before.relationships(), after.relationships()), (1, 2));
     assert_ne!(before.to_bytes(), after.to_bytes());
     assert_eq!(digest("group", last).await.relationships(), 1);

@@ -26,9 +26,10 @@ impl Services {
         if !author.reason.is_empty() {
             self.require_level(call.deadline, FeatureLevel::PROVENANCE, "nothing was written: a reason needs").await?;
         }
-        Ok(match self.views()?.level() >= FeatureLevel::PROVENANCE {
-            true => CommandBody::Authored(AuthoredChange { author, change: Box::new(body) }),
-            false => body,
+        Ok(if self.views()?.level() >= FeatureLevel::PROVENANCE {
+            CommandBody::Authored(AuthoredChange { author, change: Box::new(body) })
+        } else {
+            body
         })
     }
 }

@@ -62,7 +62,8 @@ impl Services {
         let read = move |waiter: &CancelToken| {
             basis.schema()?.schema().check_filter(&filter)?;
             let (found, more) = rows(&basis, &filter, after, PAGE_TUPLES, waiter)?;
-            let (zookie, metadata) = (basis.zookie, basis.view.metadata());
+            let zookie = basis.zookie;
+            let metadata = basis.view.metadata();
             let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
             let mut tuples = Vec::with_capacity(found.len());
             for TupleRow { tuple, written_at } in found {

@@ -47,7 +47,8 @@ impl Services {
         }
         let now = views.now();
         if time > now {
-            let (time, now) = (time.to_rfc3339(), now.to_rfc3339());
+            let time = time.to_rfc3339();
+            let now = now.to_rfc3339();
             let message = format!("{time} is in the future: it is {now} on this node; name an earlier time");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }

@@ -98,7 +98,8 @@ impl World {
     }
 
     async fn log(&self, call: Call) -> Vec<LoggedTuple> {
-        let (mut all, mut cursor) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut cursor = None;
         loop {
             let read = ReadLog { consistency: Consistency::FullyConsistent, filter: payments(), cursor };
             let page = self.services.read_log(call, read).await.expect("readable");
@@ -114,7 +115,9 @@ impl World {
     async fn approvers(&self, call: Call) -> Vec<String> {
         let name = |tuple: &quorate_core::model::Tuple| tuple.key.subject.object.object_id.to_string();
         let logged: Vec<String> = self.log(call).await.iter().map(|logged| name(&logged.tuple)).collect();
-        let (consistency, mut read, mut found) = (Consistency::FullyConsistent, Vec::new(), Vec::new());
+        let consistency = Consistency::FullyConsistent;
+        let mut read = Vec::new();
+        let mut found = Vec::new();
         let request = ReadTuples { consistency: consistency.clone(), filter: payments(), limit: 0, cursor: None };
         let mut pages = self.services.read_tuples(call, request).await.expect("readable").pages;
         while let Some(page) = pages.recv().await {
@@ -238,7 +241,8 @@ async fn only_a_declared_question_about_one_state_is_exempt_from_floors() {
     world.set_clock(10);
     let revoked = world.write([delete("ada")]).await.encode();
     let declared = Call { past: Past { at: None, is_declared: true }, ..call() };
-    let (any, exact) = (Consistency::default(), Consistency::AtExactSnapshot(granted.clone()));
+    let any = Consistency::default();
+    let exact = Consistency::AtExactSnapshot(granted.clone());
     for (call, consistency, expected) in [
         (call(), &exact, Err(ErrorCode::BelowFloor)),
         (world.call_at(5, false), &any, Err(ErrorCode::BelowFloor)),
@@ -398,7 +402,8 @@ async fn a_time_has_the_suspensions_of_then() {
 async fn an_undo_leaves_what_a_source_owns() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let wrong = world.write([touch("ada"), update(UpdateKind::Touch, "payment:5#clerk@user:bob")]).await;
-    let (source, clerk) = (SourceName::new("crm").expect("valid"), key("payment:5#clerk@user:bob"));
+    let source = SourceName::new("crm").expect("valid");
+    let clerk = key("payment:5#clerk@user:bob");
     let owned = TypeRelation { object_type: clerk.resource.object_type, relation: clerk.relation };
     world.services.register_source(call(), source.clone(), [owned].into()).await.expect("valid");
     let expected = results([("ada", UndoResult::Deleted), ("bob", UndoResult::OwnedBySource(source))]);

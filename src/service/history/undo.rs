@@ -100,7 +100,8 @@ impl UndoRange {
     /// The next write to take back, or else how far there is none.
     fn next_write(
         self,
-        (changes, store): (&dyn ChangeSource, StoreId),
+        changes: &dyn ChangeSource,
+        store: StoreId,
         mut after: Revision,
     ) -> Result<Result<Change, Revision>, Error> {
         for _ in 0..WRITES_AT_ONCE {
@@ -138,7 +139,8 @@ impl Services {
                                        the relationships from a backup, and write them again";
                 return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
             };
-            let (changes, views) = (self.changes()?, Arc::clone(self.views()?));
+            let changes = self.changes()?;
+            let views = Arc::clone(self.views()?);
             let plan = move || {
                 let _kept = before;
                 let sources = quorate_raft::sources(views.ledger(), call.store)?;
@@ -196,8 +198,10 @@ impl<'a> UndoPlanner<'a> {
 
     /// The part that begins at `from`, and its command if it changes anything.
     fn plan(&self, changes: &dyn ChangeSource, from: UndoPosition) -> Result<(UndoAnswer, Option<UndoTuples>), Error> {
-        let (range, store, zookie) = (self.range, self.basis.store, self.basis.zookie);
-        let (at, change) = match range.next_write((changes, store), from.after)? {
+        let range = self.range;
+        let store = self.basis.store;
+        let zookie = self.basis.zookie;
+        let (at, change) = match range.next_write(changes, store, from.after)? {
             Ok(write) => write,
             Err(_) if range.operation.is_none() => return Err(no_write(range.through)),
             Err(after) => {
@@ -205,7 +209,9 @@ impl<'a> UndoPlanner<'a> {
                 return Ok((UndoAnswer { tuples: Vec::new(), write: None, cursor, zookie }, None));
             }
         };
-        let (mut tuples, mut bytes, mut done) = (Vec::new(), 0, from.updates);
+        let mut tuples = Vec::new();
+        let mut bytes = 0;
+        let mut done = from.updates;
         for update in change.updates.iter().skip(from.updates).take(PART_UPDATES) {
             if bytes >= limits::IMPORT_ENTRY_BYTES {
                 break;
@@ -216,17 +222,25 @@ impl<'a> UndoPlanner<'a> {
                 tuples.push((tuple, result));
             }
         }
-        let next = match done < change.updates.len() {
-            true => UndoPosition { after: previous(at), updates: done },
-            false => UndoPosition { after: at, updates: 0 },
+        let next = if done < change.updates.len() {
+            UndoPosition { after: previous(at), updates: done }
+        } else {
+            UndoPosition { after: at, updates: 0 }
         };
         let updates: Vec<TupleUpdate> = tuples.iter().filter_map(update_of).collect();
         let updates = attributes::marked(self.in_force.schema(), &updates);
         let undo = (!updates.is_empty()).then(|| {
             let schema_revision = self.basis.judged_by(self.in_force.revision).unwrap_or_default();
-            let (preconditions, metadata_json) = (Vec::new(), String::new());
-            let write =
-                quorate_raft::WriteTuples { store, schema_revision, preconditions, updates, metadata_json, request: None };
+            let preconditions = Vec::new();
+            let metadata_json = String::new();
+            let write = quorate_raft::WriteTuples {
+                store,
+                schema_revision,
+                preconditions,
+                updates,
+                metadata_json,
+                request: None,
+            };
             UndoTuples { of: at, planned_at: zookie.revision, write }
         });
         Ok((UndoAnswer { tuples, write: Some((at, change.write_record())), cursor: range.cursor(next), zookie }, undo))
@@ -234,13 +248,15 @@ impl<'a> UndoPlanner<'a> {
 
     /// What becomes of a relationship that the write at `at` changed; `None` if a later write of the operation decides.
     fn decide(&self, at: Revision, written: &Tuple) -> Result<Option<(Tuple, UndoResult)>, Error> {
-        let (key, view) = (&written.key, &self.basis.view);
+        let key = &written.key;
+        let view = &self.basis.view;
         let (last, current) = view.metadata().last_change(key, view.revision())?.unwrap_or_default();
         if last != at && self.is_of_operation(last)? {
             return Ok(None);
         }
         let counts = |it: &Qualifiers| !it.expired(self.basis.now);
-        let (current, wanted) = (current.filter(counts), self.before(key, at)?.filter(counts));
+        let current = current.filter(counts);
+        let wanted = self.before(key, at)?.filter(counts);
         let tuple = wanted.clone().map_or_else(|| written.clone(), |qualifiers| Tuple { key: key.clone(), qualifiers });
         let result = if current == wanted {
             UndoResult::AsBefore

@@ -37,7 +37,8 @@ impl Services {
     pub(super) async fn stream_lookup<T, L, B, N>(
         &self,
         call: Call,
-        (basis, version): (ReadContext, SchemaChoice),
+        basis: ReadContext,
+        version: SchemaChoice,
         advice: &'static str,
         begin: B,
         next: N,
@@ -52,7 +53,7 @@ impl Services {
             + 'static,
     {
         let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.stream_terms(call, advice));
-        let begun = self.begin_at_once(call, (&basis, version), &begin, next.clone());
+        let begun = self.begin_at_once(call, &basis, version, &begin, next.clone());
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
                 let sent = send(&outlet, found).await;
@@ -66,7 +67,7 @@ impl Services {
             }
             None => {
                 let begin = move |ready: &ReadySchema| begin(ready, LookupBudget::default());
-                let (progress, lookup) = self.begin_lookup(call, (basis, version), begin).await?;
+                let (progress, lookup) = self.begin_lookup(call, basis, version, begin).await?;
                 (progress, lookup, next)
             }
         };
@@ -79,7 +80,8 @@ impl Services {
     fn begin_at_once<T, L, N>(
         &self,
         call: Call,
-        (basis, version): (&ReadContext, SchemaChoice),
+        basis: &ReadContext,
+        version: SchemaChoice,
         begin: impl Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError>,
         mut next: N,
     ) -> Option<InlineLookup<T, L, N>>
@@ -105,7 +107,8 @@ impl Services {
     pub(crate) async fn begin_lookup<L: Send + 'static>(
         &self,
         call: Call,
-        (basis, version): (ReadContext, SchemaChoice),
+        basis: ReadContext,
+        version: SchemaChoice,
         begin: impl FnOnce(&ReadySchema) -> Result<L, LookupError> + Send + 'static,
     ) -> Result<(BatchRunner, L), Error> {
         let view = Arc::clone(&basis.view);
@@ -166,8 +169,10 @@ impl BatchRunner {
         let mut under_way = Some((lookup, next));
         while let Some((lookup, mut next)) = under_way.take() {
             let room = batches.room().await?;
-            let (view, ready) = (Arc::clone(&self.view), Arc::clone(&self.ready));
-            let (views, at) = (Arc::clone(&self.views), self.at);
+            let view = Arc::clone(&self.view);
+            let ready = Arc::clone(&self.ready);
+            let views = Arc::clone(&self.views);
+            let at = self.at;
             let work = move |waiter: &CancelToken| {
                 let turn = BatchContext { now: at.unwrap_or_else(|| views.now()), waiter: waiter.clone() };
                 let batch = next(lookup, &ready, &*view.tuples(), &turn)?;

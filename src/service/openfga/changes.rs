@@ -90,10 +90,11 @@ impl Openfga<'_> {
     pub async fn read_changes(self, call: Call, asked: ReadChanges) -> Result<Page<Change>, OpenfgaError> {
         let ReadChanges { object_type, start, cursor, most } = asked;
         let of_type = object_type.as_ref().map(TypeName::as_str);
-        let (lineage, digest) =
-            (self.0.lineage()?, Digest::of(call.store, PagedRead::Changes { object_type: of_type }));
+        let lineage = self.0.lineage()?;
+        let digest = Digest::of(call.store, PagedRead::Changes { object_type: of_type });
         // Clients must see their own writes.
-        let (mut state, mut from) = (Requirement::FullyConsistent, ChangesStart::Start(start));
+        let mut state = Requirement::FullyConsistent;
+        let mut from = ChangesStart::Start(start);
         if !cursor.is_empty() {
             let cursor = Cursor::decode(&cursor)?;
             if cursor.lineage == lineage && cursor.digest != digest && self.is_of_changes(call, cursor.digest).await? {
@@ -212,7 +213,8 @@ impl Changelog {
 
     /// Finds the first readable state by bisection: all later ones are readable, too.
     fn oldest(&self, latest: Revision) -> ChangePosition {
-        let (mut expired, mut readable) = (self.begin.index(), latest.index());
+        let mut expired = self.begin.index();
+        let mut readable = latest.index();
         while readable - expired > 1 {
             let middle = expired + (readable - expired) / 2;
             if self.is_readable(Revision::new(middle)) { readable = middle } else { expired = middle }
@@ -227,7 +229,8 @@ impl Changelog {
         waiter: &CancelToken,
     ) -> Result<ChangeBatch, Error> {
         let batch = |items, ChangePosition { through, told }| (items, through, StreamPosition::Changes { told });
-        let (mut items, mut time) = (Vec::new(), self.created_at);
+        let mut items = Vec::new();
+        let mut time = self.created_at;
         while waiter.waits() {
             let part = self.source.changes(self.store, place.through, AT_ONCE)?;
             for (at, (revision, record)) in part.records.iter().enumerate() {

@@ -93,7 +93,8 @@ impl Openfga<'_> {
         settled: ModelContext,
         items: Vec<CheckItem>,
     ) -> Vec<Result<bool, OpenfgaError>> {
-        let (part, asked) = (EvaluationContext(settled.basis.clone()), items.clone());
+        let part = EvaluationContext(settled.basis.clone());
+        let asked = items.clone();
         let answers =
             self.0.pool.evaluate(call.deadline, move |waiter: &CancelToken| part.answers(&asked, None, waiter)).await;
         let answers = match answers {

@@ -63,7 +63,8 @@ impl Openfga<'_> {
         let fits = validation::object(settled.ready.schema(), &object, &relation);
         fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
         let settled = settled.with(contextual)?;
-        let (basis, ready) = (settled.basis.clone(), settled.ready.clone());
+        let basis = settled.basis.clone();
+        let ready = settled.ready.clone();
         let grow =
             move |_: &CancelToken| TreeBuilder { schema: ready.schema(), basis: &basis, at: (object, relation) }.tree();
         let tree = self.0.pool.evaluate(call.deadline, grow).await?;
@@ -113,7 +114,8 @@ impl TreeBuilder<'_> {
         let object = &self.at.0;
         let written = self.schema.member(object.object_type.as_str(), relation.as_str()).and_then(Member::written);
         let allowed: &[TypeRestriction] = written.map(|relation| relation.allowed.as_slice()).unwrap_or_default();
-        let (mut users, mut failed) = (BTreeSet::new(), Ok(()));
+        let mut users = BTreeSet::new();
+        let mut failed = Ok(());
         self.basis.view.tuples().subjects(object, relation, &mut |row| {
             let covers = |it: &TypeRestriction| {
                 it.covers(row.subject_type, row.subject_id, row.subject_relation, row.qualifiers)

@@ -35,11 +35,12 @@ impl Openfga<'_> {
         let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
         validation::user(schema, &question.subject).map_err(invalid)?;
         let settled = settled.with(terms.contextual)?;
-        let (now, check_context) = (settled.basis.now, settled.basis.check_context(terms.context));
+        let now = settled.basis.now;
+        let check_context = settled.basis.check_context(terms.context);
         let begin = move |ready: &ReadySchema| {
             ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
         };
-        let (progress, lookup) = self.0.begin_lookup(call, (settled.basis.clone(), settled.by), begin).await?;
+        let (progress, lookup) = self.0.begin_lookup(call, settled.basis.clone(), settled.by, begin).await?;
         let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
         let next = |mut lookup: ResourceLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
             let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
@@ -79,7 +80,7 @@ impl Openfga<'_> {
         let begin = move |ready: &ReadySchema| {
             SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
         };
-        let (progress, lookup) = self.0.begin_lookup(call, (settled.basis.clone(), settled.by), begin).await?;
+        let (progress, lookup) = self.0.begin_lookup(call, settled.basis.clone(), settled.by, begin).await?;
         let (outlet, mut batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
         let next = |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
             let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };

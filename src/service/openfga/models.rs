@@ -88,7 +88,8 @@ impl Openfga<'_> {
     pub async fn read_model(self, call: Call, id: ModelUlid) -> Result<StoredModel, OpenfgaError> {
         // It never changes, so any state that has it will do.
         let settled = self.settle_at(call, Requirement::MinimizeLatency, Some(id)).await?;
-        let (view, at) = (settled.basis.view, settled.at);
+        let view = settled.basis.view;
+        let at = settled.at;
         let after = Revision::new(at.index().saturating_add(1));
         let found = self.0.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?)).await?;
         found.into_iter().find(|model| model.id == id).ok_or(OpenfgaError::ModelNotFound(id))
@@ -110,7 +111,8 @@ impl Openfga<'_> {
                     None => return Ok(None),
                 },
             };
-            let (mut items, mut bytes) = (Vec::new(), 0);
+            let mut items = Vec::new();
+            let mut bytes = 0;
             while items.len() < most && bytes < LISTED_BYTES {
                 let Some(next) = view.metadata().models().list(before, 1)?.pop() else {
                     return Ok(Some(ListPage { items, more: false }));

@@ -53,7 +53,8 @@ impl Openfga<'_> {
                 (basis, Some(cursor.after.tuple()?))
             }
         };
-        let (zookie, created_at) = (basis.zookie, self.created_at(call.store)?);
+        let zookie = basis.zookie;
+        let created_at = self.created_at(call.store)?;
         let look = move |waiter: &CancelToken| {
             let (rows, more) = rows(&basis, &filter, after, most, waiter)?;
             let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);

@@ -87,7 +87,8 @@ async fn a_key_is_let_pass_where_no_node_may_keep_it() {
     node.raise(FeatureLevel::LANGUAGES);
     let store = services.openfga().create_store(call(), "acme".to_owned(), None).await.expect("new");
     let world = World { call: Call { store: store.id, language: Language::Openfga, ..call() }, node, services };
-    let (first, second) = (world.write(MODEL, "k").await, world.write(MODEL, "k").await);
+    let first = world.write(MODEL, "k").await;
+    let second = world.write(MODEL, "k").await;
     assert!(first.0 != second.0 && !second.1, "{first:?} {second:?}");
     let error = world.services.keep_schema(world.call, MODEL.to_owned()).await.expect_err("too early");
     assert!(error.message.contains("feature level 7"), "{error}");
@@ -159,7 +160,8 @@ async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
     let writes = vec![Tuple::unqualified(key("owner"))];
     world.fga().write(world.call, Write { writes, ..Write::default() }).await.expect("valid");
     let strict = MODEL.replace(" or owner", "");
-    let (services, call) = (&world.services, world.call);
+    let services = &world.services;
+    let call = world.call;
     let kept = services.keep_schema(call, strict.clone()).await.expect("valid").version;
     assert_eq!(services.keep_schema(call, strict.clone()).await.expect("the same").version, kept);
     assert_eq!(services.read_schema_version(call, kept).await.expect("kept").trim_end(), strict.trim_end());
@@ -189,7 +191,8 @@ async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
 #[tokio::test]
 async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
     let world = World::new().await;
-    let (services, call) = (&world.services, world.call);
+    let services = &world.services;
+    let call = world.call;
     let early = services.keep_schema(call, MODEL.to_owned()).await.expect("valid").version;
     let error =
         services.start_rollout(call, early, RolloutBy::Subject, RolloutShare::WHOLE).await.expect_err("no model yet");

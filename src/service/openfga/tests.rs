@@ -34,7 +34,8 @@ fn key(text: &str) -> TupleKey {
     let (resource, rest) = text.split_once('#').unwrap();
     let (relation, user) = rest.split_once('@').unwrap();
     let (user, userset) = user.split_once('#').unwrap_or((user, ""));
-    let ((of, id), (user_type, user_id)) = (resource.split_once(':').unwrap(), user.split_once(':').unwrap());
+    let (of, id) = resource.split_once(':').unwrap();
+    let (user_type, user_id) = user.split_once(':').unwrap();
     TupleKey {
         resource: ObjectRef::kept(of, id).unwrap(),
         relation: RelationName::kept(relation).unwrap(),
@@ -75,7 +76,8 @@ impl World {
     }
 
     async fn change(&self, deletes: &[&str], writes: &[&str], ignores: bool) -> Result<(), OpenfgaError> {
-        let (deletes, writes) = (deletes.iter().map(|text| key(text)), writes.iter().map(|text| tuple(text)));
+        let deletes = deletes.iter().map(|text| key(text));
+        let writes = writes.iter().map(|text| tuple(text));
         let write = Write {
             deletes: deletes.collect(),
             writes: writes.collect(),
@@ -206,7 +208,8 @@ async fn a_question_names_a_model_or_takes_the_latest_on_any_node() {
     assert_eq!(world.ask("doc:1#viewer@user:a", named(unknown)).await, Err(OpenfgaError::ModelNotFound(unknown)));
 
     let list = |after, most| world.fga().list_models(world.call, after, most);
-    let (all, first) = (list(None, 9).await.unwrap(), list(None, 1).await.unwrap());
+    let all = list(None, 9).await.unwrap();
+    let first = list(None, 1).await.unwrap();
     let ids = |listed: &ListPage<quorate_storage::store::StoredModel>| {
         listed.items.iter().map(|it| it.id).collect::<Vec<_>>()
     };
@@ -226,7 +229,8 @@ async fn a_question_names_a_model_or_takes_the_latest_on_any_node() {
 async fn conditions_are_unknown_only_where_the_answer_hangs_on_them() {
     let world = World::new(MODEL).await;
     world.write(&["doc:1#viewer@user:anne with near {\"net\":\"10.0.0.0/8\"}", "doc:2#parent@doc:1"]).await;
-    let (anne, below) = ("doc:1#viewer@user:anne", "doc:2#can_view@user:anne");
+    let anne = "doc:1#viewer@user:anne";
+    let below = "doc:2#can_view@user:anne";
     for (context, expected) in [
         (r#"{"ip":"10.1.1.1"}"#, Some(true)),
         // The stored context takes precedence.
@@ -277,7 +281,8 @@ async fn relationships_come_along_with_every_question() {
     let implicit = with(&["group:b#member@group:b#member"], "{}");
     assert_eq!(world.ask("doc:2#viewer@user:anne", implicit).await, Ok(false));
     // Of two that differ in their condition alone, the first counts.
-    let (plain, near) = ("doc:9#viewer@user:anne", "doc:9#viewer@user:anne with near");
+    let plain = "doc:9#viewer@user:anne";
+    let near = "doc:9#viewer@user:anne with near";
     assert_eq!(world.ask(plain, with(&[plain, near], "{}")).await, Ok(true));
     assert!(matches!(world.ask(plain, with(&[near, plain], "{}")).await, Err(OpenfgaError::Validation(_))));
 
@@ -298,13 +303,15 @@ async fn relationships_come_along_with_every_question() {
     assert_eq!(world.fga().list_users(world.call, terms(), of_nothing.clone()).await.unwrap().value, []);
     let itself = key("doc:1#viewer@doc:*").subject;
     let itself = SubjectRef { relation: Some(of_nothing.permission.clone()), ..itself };
-    let (subject_type, subject_relation) = (itself.object.object_type.clone(), itself.relation.clone());
+    let subject_type = itself.object.object_type.clone();
+    let subject_relation = itself.relation.clone();
     let of_itself = SubjectQuestion { subject_type, subject_relation, ..of_nothing };
     assert_eq!(world.fga().list_users(world.call, terms(), of_itself).await.unwrap().value, [itself]);
     let mut users = world.fga().list_users(world.call, terms(), question).await.unwrap().value;
     users.sort();
     assert_eq!(users.iter().map(ToString::to_string).collect::<Vec<_>>(), ["user:anne", "user:bob"]);
-    let (object, relation) = (key("doc:3#viewer@user:a").resource, RelationName::kept("viewer").unwrap());
+    let object = key("doc:3#viewer@user:a").resource;
+    let relation = RelationName::kept("viewer").unwrap();
     let tree = world.fga().expand(world.call, terms(), object, relation).await.unwrap().value;
     let TreeBody::Union(parts) = &tree.body else { panic!("{tree:?}") };
     let TreeBody::Users(users) = &parts[0].body else { panic!("{tree:?}") };
@@ -338,7 +345,8 @@ async fn a_context_that_does_not_fit_a_later_model_has_no_effect() {
     let sent = || with(&[], "{\"ip\":\"10.1.2.3\"}");
     let found = (world.ask("doc:1#viewer@user:a", sent()).await, world.ask("doc:1#viewer@user:b", sent()).await);
     assert_eq!(found, (Ok(false), Ok(true)));
-    let (object, relation) = (key("doc:1#viewer@user:a").resource, RelationName::kept("viewer").unwrap());
+    let object = key("doc:1#viewer@user:a").resource;
+    let relation = RelationName::kept("viewer").unwrap();
     let tree = world.fga().expand(world.call, QueryOptions::default(), object, relation).await.unwrap().value;
     let TreeBody::Union(parts) = &tree.body else { panic!("{tree:?}") };
     let TreeBody::Users(users) = &parts[0].body else { panic!("{tree:?}") };
@@ -356,7 +364,8 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
     let all = ["+doc:1#viewer@user:a", "+doc:1#viewer@user:b", "+group:x#member@user:a", "-doc:1#viewer@user:a"];
     let all: Vec<String> = all.into_iter().chain(["+doc:2#viewer@user:c"]).map(str::to_owned).collect();
     for begin in ["", first.cursor.as_str()] {
-        let (mut cursor, mut found) = (begin.to_owned(), Vec::new());
+        let mut cursor = begin.to_owned();
+        let mut found = Vec::new();
         while let page @ Page { items, .. } = &world.changes(&cursor, 2).await
             && !items.is_empty()
         {
@@ -394,8 +403,8 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
     // Once history has expired, a new reader gets the current relationships, and then what follows.
     let now = world.node.applied();
     world.node.apply(CommandBody::AdvanceWatermark { oldest: now });
-    let (one, gone) =
-        (world.changes("", 2).await, ReadChanges { cursor: first.cursor, most: 9, ..ReadChanges::default() });
+    let one = world.changes("", 2).await;
+    let gone = ReadChanges { cursor: first.cursor, most: 9, ..ReadChanges::default() };
     assert_eq!(world.fga().read_changes(world.call, gone).await, Err(OpenfgaError::CursorExpired));
     world.write(&["doc:0#viewer@user:d"]).await;
     let two = world.changes(&one.cursor, 2).await;

@@ -99,7 +99,8 @@ fn pages(golden: &mut Golden) {
     for (name, relation, consistency) in reads {
         golden.pages(name, PagedRead::Read { consistency: &consistency, filter: &whole(relation), limit: 5 });
     }
-    let (names, consistency) = (["document", "view", "user", "b", ""], &Consistency::MinimizeLatency);
+    let names = ["document", "view", "user", "b", ""];
+    let consistency = &Consistency::MinimizeLatency;
     golden.pages("resources", PagedRead::Resources { names, consistency, context: r#"{"n":1}"#, limit: 0 });
     golden.pages("export", PagedRead::Export { filter: Some(&of_documents()) });
     golden.pages("export_all", PagedRead::Export { filter: None });

@@ -47,7 +47,9 @@ impl Services {
         let basis = self.basis_of_question(call, consistency.into(), scope).await?;
         let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: basis.zookie };
         for (number, items) in items.chunks(AT_ONCE).enumerate() {
-            let (basis, other, items) = (basis.clone(), other.clone(), items.to_vec());
+            let basis = basis.clone();
+            let other = other.clone();
+            let items = items.to_vec();
             let explained = EXPLAINED.saturating_sub(compared.differences.len());
             let compare = move |waiter: &CancelToken| compare(basis, &other, &items, explained, waiter);
             let (differences, unanswered) = self.pool.evaluate(call.deadline, compare).await?;
@@ -71,8 +73,10 @@ fn compare(
     let budget = Budget::on_behalf_of(waiter.clone());
     let current = part.ready(SchemaChoice::InForce)?;
     let other = &other.beside(&current);
-    let (answered, tried) = (decide(&part, &current, items, &budget)?, decide(&part, other, items, &budget)?);
-    let (mut differences, mut unanswered) = (Vec::new(), 0);
+    let answered = decide(&part, &current, items, &budget)?;
+    let tried = decide(&part, other, items, &budget)?;
+    let mut differences = Vec::new();
+    let mut unanswered = 0;
     for (at, (item, (answer, tried))) in items.iter().zip(answered.into_iter().zip(tried)).enumerate() {
         let Some(would) = DecisionChange::of(answer.as_ref(), tried.as_ref()) else {
             unanswered += usize::from(answer.is_err());
@@ -82,7 +86,8 @@ fn compare(
             Difference::explain(&part.0, other, item.clone(), would, &budget)
         } else {
             let plain = |decision| ItemAnswer { decision, explained: None };
-            let (answered, tried) = (answer.map(plain), tried.map(plain));
+            let answered = answer.map(plain);
+            let tried = tried.map(plain);
             Difference { would, item: item.clone(), answered, tried, zookie: part.0.zookie }
         };
         differences.push((at, difference));

@@ -63,8 +63,11 @@ pub(super) struct ShadowStats {
 
 impl ShadowStats {
     pub(super) fn new(store: StoreId, shadow: Arc<Shadow>, views: Weak<dyn ViewSource>) -> Self {
-        let (seen, dropped) = (AtomicU64::new(0), AtomicU64::new(0));
-        let (found, ready, label) = (Mutex::default(), Mutex::default(), OnceLock::new());
+        let seen = AtomicU64::new(0);
+        let dropped = AtomicU64::new(0);
+        let found = Mutex::default();
+        let ready = Mutex::default();
+        let label = OnceLock::new();
         Self { store, shadow, seen, dropped, found, ready, label, views }
     }
 
@@ -105,7 +108,8 @@ impl ShadowStats {
         {
             return Ok(Arc::clone(ready));
         }
-        let (language, text): (Language, &str) = (self.shadow.trial.language, &self.shadow.trial.text);
+        let language: Language = self.shadow.trial.language;
+        let text: &str = &self.shadow.trial.text;
         let alone = ReadySchema::new(Some(self.shadow.since), text.into(), schema::read(language, text)?);
         let made = Arc::new(alone.beside(&current));
         *ready = Some((current.revision, Arc::clone(&made)));

@@ -72,7 +72,8 @@ async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
     let (_, services) = started().await;
     assert_eq!(services.shadow_report(call()).await, Ok(ShadowReport::default()));
     let tried = services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
-    let (tom, amy) = ("document:a#view@user:tom", "document:a#view@user:amy");
+    let tom = "document:a#view@user:tom";
+    let amy = "document:a#view@user:amy";
     let report = found(&services, &[tom, amy], 6, true).await;
     assert_eq!(report.tried.as_ref(), Some(&tried));
     assert_eq!(kinds(&report), [("document#view".to_owned(), DecisionChange::Deny)]);
@@ -80,7 +81,8 @@ async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
     let differences = services.shadow_differences(call()).await.expect("it answers");
     let [difference] = &differences[..] else { panic!("the same check once: {differences:?}") };
     assert_eq!((&difference.item, difference.would), (&item(tom), DecisionChange::Deny));
-    let (now, then) = (difference.answered.as_ref().expect("an answer"), difference.tried.as_ref().expect("an answer"));
+    let now = difference.answered.as_ref().expect("an answer");
+    let then = difference.tried.as_ref().expect("an answer");
     assert_eq!((&now.decision, &then.decision), (&Decision::Allowed, &Decision::Denied));
     let rests_on = |answer: &ItemAnswer| answer.explained.as_ref().map(|it| !it.explanation.root.steps.is_empty());
     assert_eq!(rests_on(now), Some(true), "the relationship that it rests on");

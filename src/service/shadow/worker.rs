@@ -127,7 +127,8 @@ impl ShadowWorker {
     /// Starts the thread. It ends with the last sender.
     fn begin(&self) -> SyncSender<ShadowJob> {
         let (sender, queue) = mpsc::sync_channel(WAITING);
-        let (load, all_stats) = (Arc::clone(&self.load), Arc::clone(&self.all_stats));
+        let load = Arc::clone(&self.load);
+        let all_stats = Arc::clone(&self.all_stats);
         let work = move || process_queue(&queue, &load, &all_stats);
         // Without a thread, all checks are dropped, and counted.
         if let Err(error) = thread::Builder::new().name("shadow".to_owned()).stack_size(STACK_BYTES).spawn(work) {
@@ -139,7 +140,9 @@ impl ShadowWorker {
 
 /// Runs until the sending end is gone, or the thread must stop.
 fn process_queue(queue: &Receiver<ShadowJob>, load: &Load, all_stats: &StatsOfStores) {
-    let (mut pause, mut last, mut effort) = (SOON, Instant::now(), WorkBudget::default());
+    let mut pause = SOON;
+    let mut last = Instant::now();
+    let mut effort = WorkBudget::default();
     while !load.is_over.load(Ordering::Relaxed) {
         match queue.try_recv() {
             Ok(parcel) => {
@@ -172,7 +175,8 @@ impl WorkBudget {
         if self.0 < SPELL {
             return;
         }
-        let (begun, rest) = (Instant::now(), self.0 * REST);
+        let begun = Instant::now();
+        let rest = self.0 * REST;
         thread::sleep(rest);
         if begun.elapsed() > rest + LATE {
             thread::sleep(ALONE);

@@ -223,20 +223,23 @@ fn check_shape(ingest: &mut Ingest) -> Result<(), Error> {
     if ingest.to.len() > position {
         return refuse(format!("`to` has {} bytes; the limit is {position}", ingest.to.len()));
     }
-    let (count, most) = (ingest.changes.len(), limits::ROWS_PER_INGEST);
+    let count = ingest.changes.len();
+    let most = limits::ROWS_PER_INGEST;
     if count > most {
         return refuse(format!("the request has {count} changes, but the limit is {most}; send them in parts"));
     }
     if count > 0 && ingest.from == ingest.to {
         return refuse("`to` is the same position as `from`; a request with changes needs another one".to_owned());
     }
-    let (mut seen, mut bytes) = (HashSet::with_capacity(count), 0);
+    let mut seen = HashSet::with_capacity(count);
+    let mut bytes = 0;
     for change in &mut ingest.changes {
         if !seen.insert(&change.row) {
             return refuse(format!("the row {} is sent twice; send its last state only", change.row));
         }
         if change.content.len() > limits::ROW_CONTENT_BYTES {
-            let (bytes, most) = (change.content.len(), limits::ROW_CONTENT_BYTES);
+            let bytes = change.content.len();
+            let most = limits::ROW_CONTENT_BYTES;
             return refuse(format!("the content of the row {} has {bytes} bytes; the limit is {most}", change.row));
         }
         match &mut change.state {

@@ -174,7 +174,8 @@ pub(super) fn being_removed(source: &SourceName) -> Error {
 }
 
 fn check(OpenRequest { holder, mapping, lineage, hold_ms, .. }: &OpenRequest) -> Result<(), Error> {
-    let (holder_bytes, lineage_bytes) = (limits::SOURCE_HOLDER_BYTES, limits::SOURCE_LINEAGE_BYTES);
+    let holder_bytes = limits::SOURCE_HOLDER_BYTES;
+    let lineage_bytes = limits::SOURCE_LINEAGE_BYTES;
     if !(1..=holder_bytes).contains(&holder.len()) {
         return Err(invalid(format!("holder has {} bytes; use 1 to {holder_bytes}", holder.len())));
     }
@@ -186,7 +187,8 @@ fn check(OpenRequest { holder, mapping, lineage, hold_ms, .. }: &OpenRequest) ->
         return Err(invalid(format!("mapping has {} bytes; send a digest of at most {most}", mapping.len())));
     }
     if *hold_ms != 0 && !LEASE_RANGE_MS.contains(hold_ms) {
-        let (least, most) = (LEASE_RANGE_MS.start(), LEASE_RANGE_MS.end());
+        let least = LEASE_RANGE_MS.start();
+        let most = LEASE_RANGE_MS.end();
         return Err(invalid(format!("hold_ms is {hold_ms}; use {least} to {most}, or 0 for 30000")));
     }
     Ok(())

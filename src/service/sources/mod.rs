@@ -87,10 +87,10 @@ impl Services {
         source: &SourceName,
     ) -> Result<SourceState, Error> {
         self.require_sources(call).await?;
-        self.read_context(call, requirement).await?;
+        self.basis(call, requirement).await?;
         let views = Arc::clone(self.views()?);
         let name = source.clone();
-        let find = move || Ok(quorate_raft::find_source(views.ledger(), call.store, &name)?);
+        let find = move || Ok(raft::find_source(views.ledger(), call.store, &name)?);
         self.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
     }
 
@@ -138,7 +138,8 @@ impl Services {
         }
         let now = self.views()?.now();
         let shown = |(name, state): (SourceName, SourceState)| {
-            let (is_held, zookie) = (state.is_held(now), self.zookie(call.store, state.stored_at)?);
+            let is_held = state.is_held(now);
+            let zookie = self.zookie(call.store, state.stored_at)?;
             Ok(ListedSource { name, state, is_held, zookie })
         };
         found.into_iter().map(shown).collect()

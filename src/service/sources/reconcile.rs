@@ -277,7 +277,8 @@ impl Services {
         state: &SourceState,
         StrayCount { strays, all, mut examples, .. }: StrayCount,
     ) -> Result<Option<SweepAnswer>, Error> {
-        let (rows, of_rows) = (state.counts.unsent, state.counts.rows());
+        let rows = state.counts.unsent;
+        let of_rows = state.counts.rows();
         let share = if request.share == 0 { SHARE } else { request.share.min(WHOLE) };
         let share = if request.confirmed || state.confirmed { WHOLE } else { share };
         if u128::from(strays) * u128::from(WHOLE) > u128::from(all) * u128::from(share) {
@@ -334,13 +335,14 @@ impl Services {
 
     async fn find_unsent(&self, call: Call, state: &SourceState, next: SweepPosition) -> Result<SweepBatch, Error> {
         let view = self.basis(call, Requirement::FullyConsistent).await?.view;
-        let (views, state) = (Arc::clone(self.views()?), state.clone());
+        let views = Arc::clone(self.views()?);
+        let state = state.clone();
         let find = move || {
             let from = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
                     let place = (views.ledger(), call.store, state.number);
                     let after = after.as_ref().map(RowName::as_str);
-                    let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let (rows, last) = raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
                     return Ok((
                         rows,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Revision, RowName, SourceName, limits};
-use quorate_raft::{SourceChange};
+use quorate_raft::SourceChange;
 use quorate_runtime::clock::monotonic;
 
 use super::{SourceState, unexpected};
@@ -34,7 +34,8 @@ impl Services {
         let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
         let (outcome, done) = self.change_source(call, &source, SourceChange::Remove { keep }).await?;
         outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-        let (mut rows, mut newest) = (0, done.revision);
+        let mut rows = 0;
+        let mut newest = done.revision;
         let end = call.deadline.min(monotonic() + TURN);
         loop {
             let step = self.next_removal(call, newest, &state).await?;
@@ -57,12 +58,13 @@ impl Services {
         SourceState { number, .. }: &SourceState,
     ) -> Result<SourceChange, Error> {
         self.views()?.view(call.store, Requirement::AtLeastAsFresh(newest), call.deadline).await?;
-        let (views, number) = (Arc::clone(self.views()?), *number);
+        let views = Arc::clone(self.views()?);
+        let number = *number;
         let find = move || {
             let place = (views.ledger(), call.store, number);
             let mut rows: Vec<RowName> = Vec::new();
             let mut relationships: usize = 0;
-            quorate_raft::rows(place, None, &mut |name, row| {
+            raft::rows(place, None, &mut |name, row| {
                 relationships += row.state.given().len();
                 rows.push(name);
                 let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;

@@ -50,7 +50,8 @@ impl Services {
         };
         let tried = self.look_at_unapplied(call, &state, within).await?;
         let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
-        let (applied, handed_back) = (tried.accepted.len() as u64, tried.failed.len() as u64);
+        let applied = tried.accepted.len() as u64;
+        let handed_back = tried.failed.len() as u64;
         if applied + handed_back == 0 {
             return Ok(RetryResult::default());
         }
@@ -96,7 +97,8 @@ impl Services {
         within: impl Fn(&RowName) -> bool + Send + 'static,
     ) -> Result<RetryBatch, Error> {
         let basis = self.basis(call, Requirement::FullyConsistent).await?;
-        let (views, number) = (Arc::clone(self.views()?), state.number);
+        let views = Arc::clone(self.views()?);
+        let number = state.number;
         let look = move || {
             let judges = ActiveSchemas::of(&basis)?;
             let mut tried = RetryBatch { revision: judges.revision, all: true, ..RetryBatch::default() };
@@ -135,12 +137,15 @@ impl Services {
 
     /// Forgets the versions of deleted rows, if the source repeats nothing older.
     pub(super) async fn forget_deleted(&self, call: Call, source: &SourceName) -> Result<(), Error> {
-        let (views, name) = (Arc::clone(self.views()?), source.clone());
+        let views = Arc::clone(self.views()?);
+        let name = source.clone();
         // Below this level, they must also have been deleted long ago.
         let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
         let until = if by_age { views.log_time().0.saturating_sub(limits::DELETED_ROW_MS) } else { u64::MAX };
         let find = move || {
-            let Some(state) = quorate_raft::find_source(views.ledger(), call.store, &name)? else { return Ok(Vec::new()) };
+            let Some(state) = quorate_raft::find_source(views.ledger(), call.store, &name)? else {
+                return Ok(Vec::new());
+            };
             let place = (views.ledger(), call.store, state.number);
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
             for name in quorate_raft::tombstones(place, TimestampMs(until), 1)? {

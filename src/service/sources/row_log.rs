@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use quorate_audit::{LIST_BYTES, LIST_ITEMS, NameSet, relationship_text};
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleUpdate, UpdateKind};
-use quorate_raft::{SourceChange};
+use quorate_raft::SourceChange;
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
 use serde_json::{Value, json};
 
@@ -60,7 +60,8 @@ impl EntryRows {
 
     /// The row that caused an update; `None` for a relationship that no row gave.
     fn cause(&self, update: &TupleUpdate) -> Option<usize> {
-        let (gives, gave) = (self.gives.get(&update.tuple.key), self.gave.get(&update.tuple.key));
+        let gives = self.gives.get(&update.tuple.key);
+        let gave = self.gave.get(&update.tuple.key);
         let row = if update.kind == UpdateKind::Delete { gave.or(gives) } else { gives.or(gave) };
         row.copied()
     }
@@ -70,7 +71,9 @@ impl EntryRows {
         let mut caused: Vec<_> = updates.iter().map(|update| (self.cause(update), update)).collect();
         caused.sort_by_key(|(row, _)| *row);
         let mut parts: Vec<Vec<Value>> = Vec::new();
-        let (mut items, mut bytes, mut last) = (0, 0, None);
+        let mut items = 0;
+        let mut bytes = 0;
+        let mut last = None;
         for (row, update) in caused {
             let kind = if update.kind == UpdateKind::Delete { "delete" } else { "touch" };
             let text = format!("{kind} {}", relationship_text(&update.tuple, values));
@@ -86,7 +89,8 @@ impl EntryRows {
             match same_row.and_then(|row| row["relationships"].as_array_mut()) {
                 Some(relationships) => relationships.push(text.into()),
                 None => {
-                    let (table, key) = (name.map(RowName::table), name.map(RowName::key));
+                    let table = name.map(RowName::table);
+                    let key = name.map(RowName::key);
                     part.push(json!({ "table": table, "key": key, "relationships": [text] }));
                 }
             }

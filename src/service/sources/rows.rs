@@ -41,7 +41,8 @@ pub struct RowPage {
 impl Services {
     /// Reads rows of a source, except deleted ones.
     pub async fn read_source_rows(&self, call: Call, request: ReadRows) -> Result<RowPage, Error> {
-        let (count, most) = (request.named.len(), limits::READ_LIMIT);
+        let count = request.named.len();
+        let most = limits::READ_LIMIT;
         if count > most {
             let message = format!("the request names {count} rows, but the limit is {most}; split it");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
@@ -86,7 +87,7 @@ fn begin(request: &ReadRows) -> Option<String> {
 fn all(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let mut found = Vec::new();
     let mut more = false;
-    quorate_raft::rows(place, begin(request).as_deref(), &mut |name, row| {
+    raft::rows(place, begin(request).as_deref(), &mut |name, row| {
         if request.table.as_ref().is_some_and(|table| name.table() != table) {
             return ControlFlow::Break(());
         }

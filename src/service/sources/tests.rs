@@ -16,7 +16,8 @@ fn source() -> SourceName {
 }
 
 fn member() -> TypeRelation {
-    let (object_type, relation) = (TypeName::new("group"), RelationName::new("member"));
+    let object_type = TypeName::new("group");
+    let relation = RelationName::new("member");
     TypeRelation { object_type: object_type.expect("valid"), relation: relation.expect("valid") }
 }
 
@@ -43,7 +44,7 @@ fn row(name: &str, version: u64, gives: &[&str]) -> RowChange {
     }
 }
 
-fn rows(epoch: u64, (from, to): (&[u8], &[u8]), changes: Vec<RowChange>) -> Ingest {
+fn rows(epoch: u64, from: &[u8], to: &[u8], changes: Vec<RowChange>) -> Ingest {
     Ingest {
         store: call().store,
         source: source(),
@@ -100,12 +101,12 @@ async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
     services.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
     let epoch = begun(&services).await;
 
-    let request = || rows(epoch, (b"0", b"1"), vec![row("a", 1, &["group:g#member@user:x", "group:g#member@user:x"])]);
+    let request = || rows(epoch, b"0", b"1", vec![row("a", 1, &["group:g#member@user:x", "group:g#member@user:x"])]);
     let (repeated, counts) = stored(services.ingest(call(), request()).await.expect("in order"));
     assert_eq!((repeated, counts.applied, counts.unaccepted), (false, 0, 1));
     assert!(stored(services.ingest(call(), request()).await.expect("in order")).0, "the same again");
     assert_eq!(
-        services.ingest(call(), rows(epoch, (b"0", b"9"), vec![])).await,
+        services.ingest(call(), rows(epoch, b"0", b"9", vec![])).await,
         Ok(IngestResult::Elsewhere(b"1".to_vec()))
     );
     let read = ReadRows { source: source(), only_unapplied: true, table: None, named: vec![], after: None, limit: 9 };
@@ -116,7 +117,7 @@ async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
 
     // The next request of the connector is enough.
     services.write_schema(call(), SCHEMA.to_owned()).await.expect("nothing is in the way");
-    let alive = services.ingest(call(), rows(epoch, (b"1", b"1"), vec![])).await.expect("nothing is wrong");
+    let alive = services.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
     assert_eq!(
         (stored(alive).1.applied, services.read_source_rows(call(), read).await.expect("none").rows),
         (1, vec![])
@@ -135,7 +136,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
     services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let all = || (0..20).map(|at| row(&at.to_string(), 1, &[&format!("group:g#member@user:u{at}")]));
-    stored(services.ingest(call(), rows(epoch, (b"0", b"1"), all().collect())).await.expect("in order"));
+    stored(services.ingest(call(), rows(epoch, b"0", b"1", all().collect())).await.expect("in order"));
     let swept = async |cursor| services.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
     assert!(matches!(swept(vec![]).await, SweepAnswer::Swept(SweepResult { done: true, .. })));
     services.wait_for_source(call(), wait(7)).await.expect("it is complete");
@@ -146,7 +147,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
     assert_eq!(begun, Ok(20));
     let findings = SourceFindings { unconfirmed: 10, ..SourceFindings::default() }.within(b"{}".to_vec());
     let half = all().take(10).map(|row| RowChange { version: RowVersion { number: 2, part: 0 }, ..row }).collect();
-    stored(services.ingest(call(), rows(epoch, (b"2", &findings), half)).await.expect("in order"));
+    stored(services.ingest(call(), rows(epoch, b"2", &findings, half)).await.expect("in order"));
     let SweepAnswer::Asks(asks) = swept(vec![]).await else { panic!("a half is much") };
     assert_eq!((asks.rows, asks.of_rows), (10, 20));
     let soon = || Call { deadline: std::time::Instant::now() + Duration::from_millis(20), ..call() };
@@ -181,7 +182,7 @@ async fn what_a_source_owns_is_its_own_and_the_answer_names_it() {
     let refused = services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await;
     let refused = refused.expect_err("it is the source's");
     assert!(refused.code == ErrorCode::RelationOwned && refused.message.contains("crm"), "{refused:?}");
-    let foreign = rows(1, (b"0", b"1"), vec![row("a", 1, &["document:d#owner@user:x"])]);
+    let foreign = rows(1, b"0", b"1", vec![row("a", 1, &["document:d#owner@user:x"])]);
     let foreign = services.ingest(call(), foreign).await.expect_err("it is nobody's, and not the source's");
     assert!(foreign.code == ErrorCode::InvalidArgument && foreign.message.contains("document#owner"), "{foreign:?}");
     let taken =
@@ -203,7 +204,7 @@ async fn one_connector_holds_a_source_until_it_is_silent_or_releases_it() {
     let taken = services.open_source(call(), open("two")).await.expect("an answer");
     let OpenResult::Yes { epoch: newer, phase: Phase::Sending, .. } = taken else { panic!("{taken:?}") };
     assert_eq!(newer, epoch + 1);
-    let lost = services.ingest(call(), rows(epoch, (b"0", b"1"), vec![])).await.expect("an answer");
+    let lost = services.ingest(call(), rows(epoch, b"0", b"1", vec![])).await.expect("an answer");
     assert_eq!(lost, IngestResult::Lost(SourceLeaseToken { epoch: newer, holder: "two".into() }));
     let session = SourceLeaseToken { epoch: newer, holder: "two".into() };
     assert_eq!(services.release_source(call(), source(), session.clone()).await, Ok(true));
@@ -221,14 +222,15 @@ async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much()
     services.write_tuples(call(), WriteTuples { updates: old, ..WriteTuples::default() }).await.expect("valid");
     let epoch = begun(&services).await;
     let sent = vec![row("1", 1, &["group:g#member@user:a"]), row("2", 1, &["group:g#member@user:c"])];
-    stored(services.ingest(call(), rows(epoch, (b"0", b"1"), sent)).await.expect("in order"));
+    stored(services.ingest(call(), rows(epoch, b"0", b"1", sent)).await.expect("in order"));
     let SweepAnswer::Asks(asks) = services.sweep(call(), sweep(epoch, vec![])).await.expect("an answer") else {
         panic!("a third is much")
     };
     assert_eq!((asks.relationships, asks.of_relationships), (1, 3));
     assert_eq!(asks.examples, ["group:g#member@user:b"]);
     assert_eq!(services.confirm_sweep(call(), source()).await, Ok(true));
-    let (mut cursor, mut relationships) = (Vec::new(), 0);
+    let mut cursor = Vec::new();
+    let mut relationships = 0;
     loop {
         let swept = services.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
         let SweepAnswer::Swept(swept) = swept else { panic!("{swept:?}") };
@@ -247,7 +249,8 @@ async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much()
     let removed = services.remove_source(call(), source(), false).await.expect("it is there");
     assert!(removed.done && removed.rows == 2, "{removed:?}");
     let filter = quorate_core::model::TupleFilter { resource_type: Some(member().object_type), ..Default::default() };
-    let (preconditions, metadata_json) = (Vec::new(), String::new());
+    let preconditions = Vec::new();
+    let metadata_json = String::new();
     let delete =
         DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None };
     assert_eq!(services.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
@@ -260,15 +263,15 @@ async fn rows_that_failed_are_handed_back_to_their_connector() {
     services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let fails = RowChange { state: RowUpdate::Fails { reason: "é".repeat(400) }, ..row("a", 1, &[]) };
-    let counts = stored(services.ingest(call(), rows(epoch, (b"0", b"1"), vec![fails])).await.expect("in order")).1;
+    let counts = stored(services.ingest(call(), rows(epoch, b"0", b"1", vec![fails])).await.expect("in order")).1;
     assert_eq!(counts.failed, 1);
     let retry = |table: &str| services.retry_rows(call(), source(), Some(table.to_owned()), None);
     assert_eq!(retry("other").await, Ok(RetryResult::default()));
     assert_eq!(retry("members").await, Ok(RetryResult { applied: 0, handed_back: 1 }));
-    let alive = services.ingest(call(), rows(epoch, (b"1", b"1"), vec![])).await.expect("nothing is wrong");
+    let alive = services.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
     assert_eq!(stored(alive).1.retried, 1);
-    let again = rows(epoch, (b"1", b"2"), vec![row("a", 1, &["group:g#member@user:x"])]);
+    let again = rows(epoch, b"1", b"2", vec![row("a", 1, &["group:g#member@user:x"])]);
     assert_eq!(stored(services.ingest(call(), again).await.expect("in order")).1.applied, 1);
-    let twice = rows(epoch, (b"2", b"3"), vec![row("a", 2, &[]), row("a", 3, &[])]);
+    let twice = rows(epoch, b"2", b"3", vec![row("a", 2, &[]), row("a", 3, &[])]);
     assert_eq!(services.ingest(call(), twice).await.expect_err("which one?").code, ErrorCode::InvalidArgument);
 }

@@ -74,7 +74,8 @@ pub(super) fn check_sets(
     if sets.is_empty() {
         return Ok(Ok(()));
     }
-    let (tuples, most) = (view.tuples(), limits::VALUES_PER_SET);
+    let tuples = view.tuples();
+    let most = limits::VALUES_PER_SET;
     for ((resource, relation), values) in &mut sets {
         tuples.subjects(resource, relation, &mut |row| {
             values.insert(row.subject_id.to_owned());

@@ -68,7 +68,9 @@ impl Services {
             }
         };
         let DeleteTuples { filter, preconditions, limit, allow_partial, cursor, metadata_json, key } = &request;
-        let (limit, allow_partial, cursor) = (*limit, *allow_partial, cursor.as_deref());
+        let limit = *limit;
+        let allow_partial = *allow_partial;
+        let cursor = cursor.as_deref();
         let asked = RepeatableWrite::Deletion { filter, preconditions, limit, allow_partial, metadata_json, cursor };
         let keyed = keyed(key.clone(), asked);
         let (WriteReceipt { zookie, replayed }, deleted) = self.propose_delete(call, &request, after, keyed).await?;
@@ -121,9 +123,10 @@ impl Services {
                     metadata_json: request.metadata_json.clone(),
                     request: keyed.clone(),
                 };
-                let change = match in_steps {
-                    true => Deletion::Step(DeleteStep { delete, after: after.clone() }),
-                    false => Deletion::Whole(delete),
+                let change = if in_steps {
+                    Deletion::Step(DeleteStep { delete, after: after.clone() })
+                } else {
+                    Deletion::Whole(delete)
                 };
                 Prescanned { change, found }
             };

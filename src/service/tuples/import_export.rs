@@ -175,10 +175,11 @@ impl Services {
             validation::check_filter_shape(filter)?;
         }
         let digest = Digest::of(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
-        let (cursor, scope) =
-            (request.cursor.as_deref(), request.filter.as_ref().map_or(AnswerTypes::Everything, scope));
+        let cursor = request.cursor.as_deref();
+        let scope = request.filter.as_ref().map_or(AnswerTypes::Everything, scope);
         let (basis, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
-        let (ReadContext { view, zookie, raised, .. }, after) = (basis, place.map(StreamPosition::tuple).transpose()?);
+        let ReadContext { view, zookie, raised, .. } = basis;
+        let after = place.map(StreamPosition::tuple).transpose()?;
         let page_tuples = if request.page_tuples == 0 { limits::EXPORT_PAGE } else { request.page_tuples };
         let shape = move |tuples: Vec<Tuple>| {
             let last = tuples.last().expect("a page has tuples");

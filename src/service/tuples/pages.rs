@@ -83,10 +83,14 @@ impl Pager {
     }
 
     async fn page(&self, deadline: Instant, after: Option<TupleKey>, wanted: usize) -> Result<Page, Error> {
-        let (view, filter, views) = (Arc::clone(&self.view), Arc::clone(&self.filter), Arc::clone(&self.views));
+        let view = Arc::clone(&self.view);
+        let filter = Arc::clone(&self.filter);
+        let views = Arc::clone(&self.views);
         let at = self.at;
         let read = move |_: &CancelToken| {
-            let (now, mut tuples, mut bytes) = (at.unwrap_or_else(|| views.now()), Vec::<Tuple>::new(), 0);
+            let now = at.unwrap_or_else(|| views.now());
+            let mut tuples = Vec::<Tuple>::new();
+            let mut bytes = 0;
             let passed = view.tuples().scan_some(&filter, after.as_ref(), PAGE_ROWS, &mut |row| {
                 if row.tuple.qualifiers.expired(now) {
                     return ControlFlow::Continue(());

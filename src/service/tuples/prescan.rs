@@ -75,14 +75,15 @@ impl Services {
         }
         let view = self.basis(call, requirement).await?.view;
         // What has expired by this time has also expired for apply.
-        let (now, near_rows, until) = (self.views()?.log_time(), self.near_rows, call.deadline);
+        let now = self.views()?.log_time();
+        let near_rows = self.near_rows;
+        let until = call.deadline;
         let preconditions: Arc<[Precondition]> = preconditions.into();
         let changes = self.changes()?;
         let look = move || {
             let search = Search { view: view.as_ref(), now, near_rows, until };
-            let condition = |condition: &Precondition| match is_wide(&condition.filter) {
-                true => search.condition(&condition.filter),
-                false => Ok(None),
+            let condition = |condition: &Precondition| {
+                if is_wide(&condition.filter) { search.condition(&condition.filter) } else { Ok(None) }
             };
             let conditions = preconditions.iter().map(condition).collect::<Result<Vec<_>, _>>()?;
             let removed = match removal.as_ref().map_or(Ok(None), |removal| search.removal(removal)) {
@@ -151,7 +152,10 @@ impl Search<'_> {
 
     /// The matches of a precondition; `None` if apply finds them quickly.
     fn condition(&self, filter: &TupleFilter) -> Result<Option<FilterMatches>, Error> {
-        let (mut keys, mut bytes, mut place, mut is_near) = (Vec::new(), 0, None, true);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut place = None;
+        let mut is_near = true;
         loop {
             let rows = if is_near { self.near_rows } else { PAGE_ROWS };
             let end = self.page(filter, &mut place, rows, &mut |key, has_expired| {
@@ -177,12 +181,17 @@ impl Search<'_> {
         &self,
         FilterDeletion { filter, after, limit, may_stop }: &FilterDeletion,
     ) -> Result<Option<FilterMatches>, Error> {
-        let (mut keys, mut living, mut expired, mut bytes) = (Vec::new(), 0, 0, 0);
-        let (mut place, mut rows) = (after.clone(), self.near_rows);
+        let mut keys = Vec::new();
+        let mut living = 0;
+        let mut expired = 0;
+        let mut bytes = 0;
+        let mut place = after.clone();
+        let mut rows = self.near_rows;
         let mut take = |key: TupleKey, has_expired: bool| {
-            let (count, room) = match has_expired {
-                true => (&mut expired, DeleteTuples::EXPIRED_ALONG),
-                false => (&mut living, limit + usize::from(!may_stop)),
+            let (count, room) = if has_expired {
+                (&mut expired, DeleteTuples::EXPIRED_ALONG)
+            } else {
+                (&mut living, limit + usize::from(!may_stop))
             };
             if *count < room {
                 *count += 1;
@@ -264,7 +273,8 @@ mod tests {
     use crate::{DeleteTuples, WriteTuples};
 
     fn owners() -> TupleFilter {
-        let (resource_type, relation) = (TypeName::new("document").ok(), RelationName::new("owner").ok());
+        let resource_type = TypeName::new("document").ok();
+        let relation = RelationName::new("owner").ok();
         TupleFilter { resource_type, relation, ..TupleFilter::default() }
     }
 

@@ -59,10 +59,12 @@ impl Services {
         // As in SpiceDB, a cursor is only valid for the same request.
         let ReadTuples { consistency, filter, limit, cursor: _ } = &request;
         let digest = Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
-        let (cursor, scope) = (request.cursor.as_deref(), scope(&request.filter));
+        let cursor = request.cursor.as_deref();
+        let scope = scope(&request.filter);
         let (basis, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
         let after = place.map(StreamPosition::tuple).transpose()?;
-        let (named_in, filter) = (basis.clone(), request.filter.clone());
+        let named_in = basis.clone();
+        let filter = request.filter.clone();
         self.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
         let ReadContext { view, zookie, raised, .. } = basis;
 

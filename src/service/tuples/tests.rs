@@ -324,7 +324,8 @@ async fn an_import_of_one_entry_is_all_or_nothing() {
 #[tokio::test]
 async fn a_long_import_says_how_far_it_came() {
     let (node, services) = with_schema().await;
-    let (all, before) = (limits::IMPORT_ENTRY_TUPLES + 5, node.applied());
+    let all = limits::IMPORT_ENTRY_TUPLES + 5;
+    let before = node.applied();
     assert_eq!(services.import_tuples(call(), batches(vec![numbered(0..all)])).await, Ok(all as u64));
     assert_eq!(node.applied().index(), before.index() + 2, "two entries");
     let clash = vec![numbered(all..2 * all), numbered(0..1)];
@@ -408,7 +409,8 @@ async fn a_deletion_in_steps_goes_on_behind_what_it_removed() {
     let (count, _, cursor) = step(of_before).await;
     assert_eq!((count, collect(&services, read_all()).await.expect("valid").1.len()), (2, 6));
     write_documents(&services, 1).await;
-    let (mut cursor, mut removed) = (cursor, 0);
+    let mut cursor = cursor;
+    let mut removed = 0;
     while cursor.is_some() {
         let (count, partial, next) = step(cursor).await;
         assert_eq!(partial, next.is_some());

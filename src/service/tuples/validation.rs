@@ -58,7 +58,8 @@ pub(super) fn check_subjects<'a>(filters: impl IntoIterator<Item = &'a TupleFilt
 
 /// Checks the number of preconditions.
 pub(super) fn check_precondition_count(preconditions: &[Precondition]) -> Result<(), Error> {
-    let (count, most) = (preconditions.len(), limits::PRECONDITIONS_PER_WRITE);
+    let count = preconditions.len();
+    let most = limits::PRECONDITIONS_PER_WRITE;
     if count > most {
         let message = format!("the request has {count} preconditions, but the limit is {most}; split it");
         return Err(Error::new(ErrorCode::TooManyPreconditions, message)
@@ -76,7 +77,8 @@ pub(super) fn check_precondition_filters(preconditions: &[Precondition]) -> Resu
 
 /// Checks the size of the metadata.
 pub(super) fn check_metadata(metadata_json: &str) -> Result<(), Error> {
-    let (bytes, most) = (metadata_json.len(), limits::TRANSACTION_METADATA_BYTES);
+    let bytes = metadata_json.len();
+    let most = limits::TRANSACTION_METADATA_BYTES;
     if bytes > most {
         let message = format!("the transaction metadata has {bytes} bytes as JSON; the limit is {most}");
         return Err(Error::new(ErrorCode::MetadataTooLarge, message)

@@ -214,7 +214,8 @@ fn check_names(schema: &Schema, request: &WriteTuples) -> Result<(), Error> {
 fn check_shape(request: &WriteTuples) -> Result<(), Error> {
     validation::check_subjects(request.preconditions.iter().map(|precondition| &precondition.filter))?;
     validation::check_metadata(&request.metadata_json)?;
-    let (count, most) = (request.updates.len(), limits::UPDATES_PER_WRITE);
+    let count = request.updates.len();
+    let most = limits::UPDATES_PER_WRITE;
     if count > most {
         let message = format!("the request has {count} updates, but the limit is {most}; split it");
         return Err(Error::new(ErrorCode::TooManyUpdates, message)

@@ -94,7 +94,7 @@ impl Graphs {
         writer.pack();
         loop {
             let next = self.reached().revision();
-            let changes = match catch_up(state, store, (through, next), &mut writer)? {
+            let changes = match catch_up(state, store, through, next, &mut writer)? {
                 Ok(changes) => changes,
                 Err(full) => return Ok(never(store, full)),
             };
@@ -115,13 +115,15 @@ impl Graphs {
             self.forget(store);
             return Ok(BackfillResult::Never);
         }
-        if let Err(full) = catch_up(state, store, (through, self.reached().revision()), &mut writer)? {
+        if let Err(full) = catch_up(state, store, through, self.reached().revision(), &mut writer)? {
             return Ok(never(store, full));
         }
         let is_whole = writer.scope().is_all();
         self.take_in(&mut fed, store, writer);
         drop(fed);
-        let (relationships, bytes, took) = (size.relationships, size.bytes, begin.elapsed());
+        let relationships = size.relationships;
+        let bytes = size.bytes;
+        let took = begin.elapsed();
         log_info!(%store, relationships, bytes, is_whole, ?took, "the graph in memory is filled");
         Ok(BackfillResult::Done)
     }
@@ -129,7 +131,8 @@ impl Graphs {
     /// Whether there is room for the graph, if necessary by removing idle ones. One store gets at most three quarters
     /// of the budget, so that something is left for others; an eighth is left for growth.
     fn fits(&self, writer: &GraphWriter) -> bool {
-        let (budget, own) = (self.budget(), writer.size().bytes);
+        let budget = self.budget();
+        let own = writer.size().bytes;
         let has_room = || own + self.bytes() <= budget / 8 * 7;
         if own > budget / 4 * 3 {
             return false;
@@ -167,10 +170,12 @@ fn never(store: StoreId, full: GraphFull) -> BackfillResult {
 fn catch_up(
     state: &dyn StateStore,
     store: StoreId,
-    (after, through): (Revision, Revision),
+    after: Revision,
+    through: Revision,
     writer: &mut GraphWriter,
 ) -> Result<Result<usize, GraphFull>, StoreError> {
-    let (mut changes, mut taken) = (0, Ok(()));
+    let mut changes = 0;
+    let mut taken = Ok(());
     state.changes(store, after, through, &mut |at, record| {
         for update in record.updates {
             changes += 1;

@@ -67,7 +67,9 @@ impl Graphs {
     pub fn follow(state: &dyn StateStore, budget: usize, wake: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
         let reached = GraphRevision::default();
         reached.advance(state.applied());
-        let (places, fed, wanted) = (ArcSwap::default(), Mutex::default(), Mutex::default());
+        let places = ArcSwap::default();
+        let fed = Mutex::default();
+        let wanted = Mutex::default();
         let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, places, fed, wanted, wake });
         if graphs.are_on() {
             state.observe(Arc::clone(&graphs) as _);
@@ -154,7 +156,8 @@ impl Graphs {
     /// Adds a graph that holds everything up to [`Graphs::reached`].
     pub(super) fn take_in(&self, fed: &mut MaintainedGraphs, store: StoreId, mut writer: GraphWriter) {
         writer.publish(self.reached.revision());
-        let (graph, bytes) = (writer.graph(), writer.size().bytes);
+        let graph = writer.graph();
+        let bytes = writer.size().bytes;
         self.let_go(fed, store);
         fed.stores.insert(store, MaintainedGraph { writer, bytes });
         fed.bytes += bytes;
@@ -177,7 +180,8 @@ impl Graphs {
     /// Removes a graph that nobody has requested for `IDLE`, if there is one.
     pub(super) fn make_room(&self) -> bool {
         let mut fed = self.fed.lock();
-        let (places, now) = (self.places.load(), self.now());
+        let places = self.places.load();
+        let now = self.now();
         let is_idle = |store: &StoreId| {
             let asked_at = places.get(store).map_or(0, |place| place.asked_at.load(Ordering::Relaxed));
             asked_at + IDLE.as_secs() < now

@@ -116,7 +116,8 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
 
 /// All answers of a reader, whether the graph can give them or not.
 fn answers(view: &dyn TupleReader) -> Vec<String> {
-    let (mut said, mut aims) = (Vec::new(), HashMap::new());
+    let mut said = Vec::new();
+    let mut aims = HashMap::new();
     for key in (0..KEYS).map(key) {
         let found = view.lookup(&key).unwrap();
         let place = (key.resource.object_type.clone(), key.relation.clone(), key.subject.clone());
@@ -301,7 +302,8 @@ fn the_memory_of_a_deleted_store_is_freed_without_waiting_for_another() {
 fn an_installed_snapshot_is_seen_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let open = |name: &str| RocksStore::open(&dir.path().join(name), StoreOptions::default()).unwrap();
-    let (store, ahead) = (graphed(open("here"), ROOM), open("there"));
+    let store = graphed(open("here"), ROOM);
+    let ahead = open("there");
     begun(&store.state);
     begun(&ahead);
     write(&store.state, &some(0..10));

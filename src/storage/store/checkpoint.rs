@@ -83,7 +83,9 @@ impl CheckpointStore for MemoryStore {
             let path = into.join(FILE);
             fs::write(&path, codec::encode("checkpoint", state)?).map_err(failed)?;
             let file = describe(&path, FILE.to_owned())?;
-            let (revision, oldest, hashed) = (state.applied(), state.oldest(), file.bytes);
+            let revision = state.applied();
+            let oldest = state.oldest();
+            let hashed = file.bytes;
             let applied = state.meta(MetaKey::Applied).map(<[u8]>::to_vec);
             Ok(CheckpointInfo { revision, oldest, applied, files: vec![file], hashed })
         })

@@ -79,7 +79,8 @@ pub(super) fn wrong(error: &SchemaError) -> ValidationProblem {
 fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, ValidationProblem> {
     const NAMES: &str = "schema, contents";
     const VERSION: &str = "modules need schema version 1.2 in quotation marks: write schema: '1.2'";
-    let (mut schema, mut contents) = (None, Vec::new());
+    let mut schema = None;
+    let mut contents = Vec::new();
     yaml::read(text, |root| {
         for (name, node) in root.members("fga.mod")? {
             match name.text.as_str() {
@@ -117,7 +118,8 @@ fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, Validati
             .map_err(|error| ValidationProblem::unreadable(error, &path_of(folder, &name), refuse))?;
         Ok(ModuleFile { name, text })
     };
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for file in contents {
         let line = file.line;
         let module: ModuleFile = read(file)?;

@@ -76,8 +76,11 @@ impl TestFile {
         let folder = folder_of(path);
         yaml::read(text, |root| {
             const NAMES: &str = "name, model, model_file, tuples, tuple_file, tuple_files, tests";
-            let (mut store, mut inline, mut named) = (None, None, None);
-            let (mut tuples, mut tests) = (Vec::new(), Vec::new());
+            let mut store = None;
+            let mut inline = None;
+            let mut named = None;
+            let mut tuples = Vec::new();
+            let mut tests = Vec::new();
             for (name, node) in root.members("a file of tests")? {
                 match name.text.as_str() {
                     "name" => store = node.text("name").ok().map(|name| name.text).filter(|name| !name.is_empty()),
@@ -198,7 +201,9 @@ const MAX_CHECKS: usize = 100_000;
 
 fn checks(item: Node<'_>) -> Result<Checks, ValidationProblem> {
     const NAMES: &str = "user, users, object, objects, context, assertions";
-    let (mut users, mut objects, mut values) = (Vec::new(), Vec::new(), CaveatContext::new());
+    let mut users = Vec::new();
+    let mut objects = Vec::new();
+    let mut values = CaveatContext::new();
     let mut assertions = Vec::new();
     for (name, node) in item.members("a check")? {
         match name.text.as_str() {
@@ -245,7 +250,10 @@ fn texts(node: Node<'_>, what: &str) -> Result<Vec<String>, ValidationProblem> {
 
 fn list_objects(item: Node<'_>, found: &mut Vec<LookupTest>) -> Result<(), ValidationProblem> {
     const NAMES: &str = "user, type, context, assertions";
-    let (mut user, mut object_type, mut values, mut assertions) = (None, None, CaveatContext::new(), Vec::new());
+    let mut user = None;
+    let mut object_type = None;
+    let mut values = CaveatContext::new();
+    let mut assertions = Vec::new();
     for (name, node) in item.members("a list of objects")? {
         match name.text.as_str() {
             "user" => user = Some(in_node(node, "user", subject)?),
@@ -269,7 +277,10 @@ fn list_objects(item: Node<'_>, found: &mut Vec<LookupTest>) -> Result<(), Valid
 
 fn list_users(item: Node<'_>, found: &mut Vec<LookupTest>) -> Result<(), ValidationProblem> {
     const NAMES: &str = "object, user_filter, context, assertions";
-    let (mut resource, mut filters, mut values, mut assertions) = (None, Vec::new(), CaveatContext::new(), Vec::new());
+    let mut resource = None;
+    let mut filters = Vec::new();
+    let mut values = CaveatContext::new();
+    let mut assertions = Vec::new();
     for (name, node) in item.members("a list of users")? {
         match name.text.as_str() {
             "object" => resource = Some(in_node(node, "object", object)?),
@@ -282,7 +293,8 @@ fn list_users(item: Node<'_>, found: &mut Vec<LookupTest>) -> Result<(), Validat
     let (Some(object), [filter]) = (resource, filters.as_slice()) else {
         return Err(item.problem("a list of users has an `object`, and one `user_filter`"));
     };
-    let (mut user_type, mut user_relation) = (None, None);
+    let mut user_type = None;
+    let mut user_relation = None;
     for (name, node) in filter.members("user_filter")? {
         match name.text.as_str() {
             "type" => user_type = Some(in_node(node, "type", type_name)?),
@@ -301,7 +313,8 @@ fn list_users(item: Node<'_>, found: &mut Vec<LookupTest>) -> Result<(), Validat
                 other => return Err(unknown(&name, other, "users")),
             }
         }
-        let (user_type, user_relation) = (user_type.clone(), user_relation.clone());
+        let user_type = user_type.clone();
+        let user_relation = user_relation.clone();
         let asked = LookupQuery::Users { object: object.clone(), user_type, user_relation };
         found.push(list(relation, asked, &values, expected)?);
     }

@@ -69,7 +69,8 @@ fn assert_all(
         environment.in_time()?;
         for (line, relation, allowed) in assertions {
             environment.in_time()?;
-            let (resource, permission) = (object.clone(), relation.clone());
+            let resource = object.clone();
+            let permission = relation.clone();
             let item = CheckItem { resource, permission, subject: someone(user), context: context.clone() };
             let found = match sandbox.check(&item) {
                 Ok(Decision::Allowed) if *allowed => continue,

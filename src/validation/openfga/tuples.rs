@@ -95,7 +95,10 @@ fn lines(text: &str) -> Result<Vec<LocatedTuple>, ValidationProblem> {
 
 /// Reads an object with `user`, `relation`, `object`, and optionally `condition`.
 fn tuple(node: Node<'_>) -> Result<Tuple, ValidationProblem> {
-    let (mut user, mut relation, mut object, mut caveat) = (None, None, None, None);
+    let mut user = None;
+    let mut relation = None;
+    let mut object = None;
+    let mut caveat = None;
     for (name, node) in node.members("a tuple")? {
         match name.text.as_str() {
             "user" => user = Some(in_node(node, "user", subject)?),
@@ -114,7 +117,8 @@ fn tuple(node: Node<'_>) -> Result<Tuple, ValidationProblem> {
 }
 
 fn condition(node: Node<'_>) -> Result<CaveatUse, ValidationProblem> {
-    let (mut name, mut stored) = (None, CaveatContext::new());
+    let mut name = None;
+    let mut stored = CaveatContext::new();
     for (part, node) in node.members("condition")? {
         match part.text.as_str() {
             "name" => name = Some(node.text("the name of a condition")?.text),

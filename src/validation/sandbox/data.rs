@@ -27,7 +27,9 @@ impl SandboxData<'_> {
     pub(super) fn check(&self, item: &CheckItem) -> Result<Decision, Error> {
         let check_context = CheckContext::without_suspensions(self.now, item.context.clone());
         let CheckItem { resource, permission, subject, context: _ } = item;
-        let (plan, tuples, budget) = (self.plan, self.tuples, Budget::on_behalf_of(self.waiter.clone()));
+        let plan = self.plan;
+        let tuples = self.tuples;
+        let budget = Budget::on_behalf_of(self.waiter.clone());
         Ok(engine::check(plan, tuples, resource, permission, subject, &check_context, &budget)?.decision)
     }
 
@@ -37,7 +39,8 @@ impl SandboxData<'_> {
         question: ResourceQuestion,
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
-        let (check_context, turn) = (CheckContext::without_suspensions(self.now, context), self.turn());
+        let check_context = CheckContext::without_suspensions(self.now, context);
+        let turn = self.turn();
         let bounds = LookupBudget::default();
         let mut lookup = ResourceLookup::new(self.plan, question, check_context, self.now, 0, bounds)?;
         let mut found = Vec::new();
@@ -54,7 +57,8 @@ impl SandboxData<'_> {
         question: SubjectQuestion,
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
-        let (check_context, turn) = (CheckContext::without_suspensions(self.now, context), self.turn());
+        let check_context = CheckContext::without_suspensions(self.now, context);
+        let turn = self.turn();
         let mut lookup = SubjectLookup::new(self.plan, question, check_context, LookupBudget::default())?;
         let mut found = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn)? {
@@ -70,13 +74,17 @@ impl SandboxData<'_> {
 
     /// Checks without a context.
     pub(super) fn decide(&self, place: &ObjectRelation, subject: &SubjectRef) -> Result<Decision, Error> {
-        let (resource, permission, subject) = (place.object.clone(), place.relation.clone(), subject.clone());
+        let resource = place.object.clone();
+        let permission = place.relation.clone();
+        let subject = subject.clone();
         self.check(&CheckItem { resource, permission, subject, context: CaveatContext::new() })
     }
 
     /// Whether a call in the permission at `place` holds, without a context.
     pub(super) fn call(&self, place: &ObjectRelation, call: &Call, subject: &SubjectRef) -> Result<Verdict, Error> {
-        let (resource, permission, subject) = (place.object.clone(), place.relation.clone(), subject.clone());
+        let resource = place.object.clone();
+        let permission = place.relation.clone();
+        let subject = subject.clone();
         let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
         Ok(engine::check_call(self.plan, self.tuples, &item, call, self.now)?)
     }

@@ -36,9 +36,10 @@ pub(super) fn members(facts: &SandboxData<'_>, place: &ObjectRelation) -> Result
     let named = named_below(facts, place)?;
     let mut members = Vec::new();
     for subject in &named {
-        let who = match subject.is_wildcard() {
-            true => TracedSubject::Everyone { wildcard: subject.clone(), someone: anyone_else(&named, subject) },
-            false => TracedSubject::One(subject.clone()),
+        let who = if subject.is_wildcard() {
+            TracedSubject::Everyone { wildcard: subject.clone(), someone: anyone_else(&named, subject) }
+        } else {
+            TracedSubject::One(subject.clone())
         };
         let trace = MembershipTracer::new(facts, &who).at(place)?;
         if trace.holds == MembershipAnswer::No || !trace.named {

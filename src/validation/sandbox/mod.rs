@@ -51,7 +51,9 @@ impl<'a> Sandbox<'a> {
 
     /// Adds `tuples`, which must be new, and allowed by the schema. After an error, the sandbox must not be used.
     pub fn add<'t>(&mut self, tuples: impl Iterator<Item = &'t Tuple>) -> Result<(), RefusedTuple> {
-        let (mut seen, mut values, at) = (HashSet::new(), BTreeMap::<_, usize>::new(), next(&self.reached));
+        let mut seen = HashSet::new();
+        let mut values = BTreeMap::<_, usize>::new();
+        let at = next(&self.reached);
         for (position, tuple) in tuples.enumerate() {
             let wrong = |error| RefusedTuple { position, error };
             self.plan.schema().check_tuple(tuple).map_err(wrong)?;
@@ -59,7 +61,8 @@ impl<'a> Sandbox<'a> {
                 let message = format!("`{}` is listed twice", tuple.key);
                 return Err(wrong(Error::new(ErrorCode::DuplicateUpdate, message)));
             }
-            let (resource, name) = (&tuple.key.resource, &tuple.key.relation);
+            let resource = &tuple.key.resource;
+            let name = &tuple.key.relation;
             if let Some(of) = self.plan.schema().attribute(resource.object_type.as_str(), name.as_str()) {
                 let count = values.entry((resource, name)).and_modify(|count| *count += 1).or_insert(1);
                 if *count > if of.is_set { limits::VALUES_PER_SET } else { 1 } {
@@ -99,7 +102,8 @@ impl<'a> Sandbox<'a> {
             None => schema.caveats = schema.caveats.keys().map(|name| (name.clone(), Arc::new(open(name)))).collect(),
         }
         self.plan = Plan::new(Arc::new(schema));
-        let (at, mut written) = (next(&self.reached), Ok(()));
+        let at = next(&self.reached);
+        let mut written = Ok(());
         self.view.all(&mut |mut row| {
             if let Some(caveat) = &mut row.tuple.qualifiers.caveat {
                 caveat.context_json.clear();
@@ -146,7 +150,8 @@ impl<'a> Sandbox<'a> {
     }
 
     fn ask<T>(&self, ask: impl FnOnce(&SandboxData<'_>) -> Result<T, Error>) -> Result<T, Error> {
-        let (now, waiter) = (self.environment.now, self.environment.question());
+        let now = self.environment.now;
+        let waiter = self.environment.question();
         ask(&SandboxData { plan: &self.plan, tuples: &self.view, now, waiter }).map_err(|error| {
             if error.code == ErrorCode::DeadlineExceeded {
                 Error::new(error.code, format!("no answer within {QUESTION_TIMEOUT:?}"))

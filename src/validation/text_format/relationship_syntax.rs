@@ -182,7 +182,8 @@ impl NamingRules {
         // An id may contain an @, as in an address, but never a #.
         let (resource, rest) = text.split_once('#').ok_or_else(bad_form)?;
         let (relation, subject) = rest.split_once('@').ok_or_else(bad_form)?;
-        let (resource, relation) = (self.object(resource)?, self.relation(text, relation)?);
+        let resource = self.object(resource)?;
+        let relation = self.relation(text, relation)?;
         Ok(TupleKey { resource, relation, subject: self.subject(subject)? })
     }
 

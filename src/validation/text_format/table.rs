@@ -49,7 +49,9 @@ impl<R: BufRead> Table<R> {
     /// Reads up to the header, and returns the columns. The flag is true if there is no header: then the current row
     /// already has a relationship.
     fn find_columns(&mut self) -> Result<Option<(Columns, bool)>, LineError> {
-        let (mut divider, mut first, mut titles) = (None, None, 0);
+        let mut divider = None;
+        let mut first = None;
+        let mut titles = 0;
         while let Some(line) = self.rows.next()? {
             let text = self.rows.text(line)?;
             // Spreadsheets name their separator in this way.
@@ -104,12 +106,13 @@ impl<R: BufRead> Records for Table<R> {
         }
         let Some(columns) = &mut self.columns else { return Ok(None) };
         loop {
-            let line = match pending {
-                true => self.rows.first,
-                false => match self.rows.next()? {
+            let line = if pending {
+                self.rows.first
+            } else {
+                match self.rows.next()? {
                     Some(line) => line,
                     None => return Ok(None),
-                },
+                }
             };
             pending = false;
             let text = self.rows.text(line)?;
@@ -188,9 +191,10 @@ impl Columns {
                 Some((name, None)) if place == 0 && name.trim().is_empty() && is_number(cell) => {}
                 // The column might contain a condition, which must not be ignored.
                 Some((name, None)) if !name.trim().is_empty() => {
-                    let remedy = match is_date(cell.trim()) {
-                        true => "if the right ends when that day begins, in UTC, name it expires_at".to_owned(),
-                        false => format!("use one of these: {FIELD_NAMES}"),
+                    let remedy = if is_date(cell.trim()) {
+                        "if the right ends when that day begins, in UTC, name it expires_at".to_owned()
+                    } else {
+                        format!("use one of these: {FIELD_NAMES}")
                     };
                     return Err(format!(
                         "unknown column {name:?}: {remedy}; only if it limits nothing, delete it or begin its name with #"
@@ -222,7 +226,8 @@ impl<R: BufRead> Rows<R> {
         self.text.clear();
         let first = self.line + 1;
         self.first = first;
-        let (mut place, mut is_open) = (CellState::CellStart, false);
+        let mut place = CellState::CellStart;
+        let mut is_open = false;
         let dividers = self.divider.map_or(DIVIDERS.to_vec(), |divider| vec![divider]);
         loop {
             let from = self.text.len();
@@ -301,7 +306,9 @@ impl Cells {
         self.text.resize(row.len() + 1, 0);
         self.ends.resize(row.len() + 2, 0);
         self.reader.reset();
-        let (mut read, mut written, mut ended) = (0, 0, 0);
+        let mut read = 0;
+        let mut written = 0;
+        let mut ended = 0;
         loop {
             // An empty input marks the end of the row.
             let (result, taken, text, ends) =

@@ -169,7 +169,8 @@ impl Asker {
     }
 
     async fn forest(&self, resource: ObjectReference, permission: String) -> Result<Forest, String> {
-        let (mut forest, mut waiting) = (Forest::new(), vec![(resource, permission)]);
+        let mut forest = Forest::new();
+        let mut waiting = vec![(resource, permission)];
         for _ in 0..MOST_STEPS {
             let Some((object, relation)) = waiting.pop() else { return Ok(forest) };
             let name = userset_text(&object, &relation);

@@ -64,7 +64,8 @@ impl Case {
     /// At most about `limit` checks, `resource#permission@subject`, of what the data knows and of subjects that it does not
     /// know, spread evenly over all that there are.
     pub(super) fn combinations(&self, limit: usize) -> Vec<String> {
-        let (mut objects, mut subjects) = (BTreeSet::new(), BTreeSet::new());
+        let mut objects = BTreeSet::new();
+        let mut subjects = BTreeSet::new();
         for text in &self.relationships {
             let (resource, rest) = text.split_once('#').expect("a relationship has a relation");
             let (_, subject) = rest.split_once('@').expect("a relationship has a subject");
@@ -96,7 +97,8 @@ impl Case {
         let without_comments = self.schema.lines().map(|line| line.split("//").next().unwrap_or_default());
         let words = without_comments.flat_map(|line| line.split(|c: char| c.is_whitespace() || "{}:=".contains(c)));
         let mut words = words.filter(|word| !word.is_empty());
-        let (mut members, mut definition) = (Vec::new(), String::new());
+        let mut members = Vec::new();
+        let mut definition = String::new();
         while let Some(word) = words.next() {
             match (word, words.clone().next()) {
                 ("definition", Some(name)) => name.clone_into(&mut definition),

@@ -85,7 +85,8 @@ impl Judge<'_> {
     }
 
     fn is_member(&self, member: &SubjectReference, within: &mut BTreeSet<String>) -> bool {
-        let (found, sought) = (object_of(member), object_of(self.subject));
+        let found = object_of(member);
+        let sought = object_of(self.subject);
         if !member.optional_relation.is_empty() {
             return self.is_in(&userset_text(found, &member.optional_relation), within);
         }

@@ -41,7 +41,8 @@ impl Bench {
     /// Waits until the relationships are those of the database, without any help.
     async fn heals(&self, what: &str) {
         eventually(what, 2 * SETTLE_LIMIT, async || {
-            let (expected, found) = (self.postgres.sql(EXPECTED), self.relationships().await);
+            let expected = self.postgres.sql(EXPECTED);
+            let found = self.relationships().await;
             let differing: Vec<_> = found.iter().filter(|line| !expected.lines().any(|other| other == *line)).collect();
             if expected.lines().eq(found.iter()) { Ok(()) } else { Err(format!("{differing:?} {}", self.log())) }
         })

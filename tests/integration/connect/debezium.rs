@@ -88,7 +88,8 @@ fn settings(postgres: &Postgres) -> String {
 
 /// A statement of a small shop.
 fn statement(random: &mut StdRng) -> String {
-    let (id, other) = (random.random_range(0..25), random.random_range(0..9));
+    let id = random.random_range(0..25);
+    let other = random.random_range(0..9);
     match random.random_range(0..20) {
         0..6 => format!("INSERT INTO shelves VALUES ({id}, {other}) ON DUPLICATE KEY UPDATE parent = {other}"),
         6..8 => format!("DELETE FROM shelves WHERE id = {id}"),
@@ -117,7 +118,8 @@ impl Bench {
     async fn new() -> Option<Self> {
         let mut cluster = Cluster::form(1).await;
         let (database, shop) = cluster.spare_addresses();
-        let ((broker, controller), (secured, rest)) = (cluster.spare_addresses(), cluster.spare_addresses());
+        let (broker, controller) = cluster.spare_addresses();
+        let (secured, rest) = cluster.spare_addresses();
         std::env::var_os("QUORATE_DEBEZIUM")?;
         let postgres = Postgres::start(database).await?;
         let maria = MariaDb::start(shop).await;
@@ -223,10 +225,12 @@ async fn relationships_follow_databases_behind_debezium() {
         if names.iter().all(is_there) { Ok(()) } else { Err(format!("{topics:?} {}", bench.debezium.log())) }
     })
     .await;
-    let (mut crm, mut shop) = (bench.connector("crm"), bench.connector("shop"));
+    let mut crm = bench.connector("crm");
+    let mut shop = bench.connector("shop");
     bench.compare("after the first snapshots").await;
 
-    let (since, lasts) = (Instant::now(), Duration::from_secs(seconds.unwrap_or(120)));
+    let since = Instant::now();
+    let lasts = Duration::from_secs(seconds.unwrap_or(120));
     let mut has_renamed = false;
     for round in 0.. {
         // Columns change in the first half, names in the second: Debezium 3.7 fails if, after a blocking snapshot, it sends
@@ -318,7 +322,8 @@ async fn recorded_events_are_those_of_a_real_debezium() {
         return;
     }
     let mut cluster = Cluster::form(1).await;
-    let ((database, shop), (broker, controller)) = (cluster.spare_addresses(), cluster.spare_addresses());
+    let (database, shop) = cluster.spare_addresses();
+    let (broker, controller) = cluster.spare_addresses();
     let Some(postgres) = Postgres::start(database).await else { return };
     let maria = MariaDb::start(shop).await;
     postgres.sql(SCENE);

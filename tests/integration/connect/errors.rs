@@ -114,16 +114,12 @@ async fn what_the_database_does_not_tell_is_found() {
 
     bench.postgres.sql("INSERT INTO grants SELECT n, n, 'ada' FROM generate_series(0, 20) n");
     bench.compare("before the tables are changed").await;
-    let (swapped, emptied) = (
-        "CREATE TABLE other (LIKE folders INCLUDING ALL); INSERT INTO other SELECT * FROM folders WHERE id <> 300; \
-         DROP TABLE folders; ALTER TABLE other RENAME TO folders",
-        "DROP TABLE grants_high",
-    );
+    let swapped = "CREATE TABLE other (LIKE folders INCLUDING ALL); INSERT INTO other SELECT * FROM folders WHERE id <> 300; \
+         DROP TABLE folders; ALTER TABLE other RENAME TO folders";
+    let emptied = "DROP TABLE grants_high";
     // No row changes here, but the values of all of them.
-    let (rewritten, replaced) = (
-        "ALTER TABLE folders ALTER parent_id TYPE int USING parent_id + 1",
-        "ALTER TABLE grants DROP person, ADD person char(4) DEFAULT 'bob'",
-    );
+    let rewritten = "ALTER TABLE folders ALTER parent_id TYPE int USING parent_id + 1";
+    let replaced = "ALTER TABLE grants DROP person, ADD person char(4) DEFAULT 'bob'";
     for change in [swapped, emptied, rewritten, replaced] {
         bench.postgres.sql(change);
         bench.settle(change).await;

@@ -13,8 +13,9 @@ use crate::harness::{Cluster, KEY, SETTLE_LIMIT, binary, eventually, filter, ful
 async fn another_connector_goes_on_with_the_file() {
     let cluster = Cluster::form(1).await;
     let home = TempDir::new().expect("there is room");
-    let (mapping, file, log) =
-        (home.path().join("hr.toml"), home.path().join("changes.jsonl"), home.path().join("log"));
+    let mapping = home.path().join("hr.toml");
+    let file = home.path().join("changes.jsonl");
+    let log = home.path().join("log");
     std::fs::write(&mapping, "source = \"hr\"\nrelations = [\"document#viewer\"]").expect("writable");
     std::fs::write(&file, "").expect("writable");
     let open = |path: &Path| std::fs::OpenOptions::new().append(true).create(true).open(path).expect("writable");

@@ -118,7 +118,8 @@ impl Rows {
 
     /// Changes a row, and says how.
     fn change(&mut self, random: &mut StdRng) -> Record {
-        let (id, parent) = (random.random_range(0..40), random.random_range(0..9));
+        let id = random.random_range(0..40);
+        let parent = random.random_range(0..9);
         match random.random_range(0..10) {
             0..5 => {
                 self.folders.insert(id, parent);
@@ -183,8 +184,8 @@ async fn recorded_events_of_debezium_give_relationships() {
 
 /// An event of Debezium about a folder or a pass: a row that a snapshot read, or that was changed.
 fn event(table: &str, id: u32, marker: &str, position: u64, time: i64) -> Record {
-    let (op, column) =
-        (if marker == "false" { 'c' } else { 'r' }, if table == "folders" { "parent_id" } else { "person" });
+    let op = if marker == "false" { 'c' } else { 'r' };
+    let column = if table == "folders" { "parent_id" } else { "person" };
     let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
     let value = format!(r#"{{"op":"{op}","after":{{"id":{id},"{column}":7}},"source":{source}}}"#);
     Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"id":{id}}}"#)).timestamp(time)
@@ -219,9 +220,10 @@ async fn rows_that_debezium_did_not_find_again_are_gone() {
 
 /// An event of a running Debezium about the row 1 of a table, in the `number`th transaction; 0 is the first snapshot.
 fn change(table: &str, op: char, number: u64, processed: i64) -> Record {
-    let (marker, column) =
-        (if op == 'r' { "last" } else { "false" }, if table == "folders" { "parent_id" } else { "person" });
-    let (position, committed) = (100 + number * 100, 1_700_000_000_000 + number);
+    let marker = if op == 'r' { "last" } else { "false" };
+    let column = if table == "folders" { "parent_id" } else { "person" };
+    let position = 100 + number * 100;
+    let committed = 1_700_000_000_000 + number;
     let commit = if number == 0 { "null".to_owned() } else { format!(r#"\"{position}\""#) };
     let sequence = format!(r#""[{commit},\"{position}\"]""#);
     let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":{sequence},"ts_ms":{committed}}}"#);
@@ -263,7 +265,8 @@ async fn relationships_follow_topics_through_crashes() {
     let mut bench = Bench::new(&["folders", "passes"]).await;
     let seed = rand::random::<u64>();
     say(&format!("topics: seed {seed}"));
-    let (mut random, mut rows) = (StdRng::seed_from_u64(seed), Rows::default());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut rows = Rows::default();
     for _ in 0..300 {
         bench.send(rows.change(&mut random)).await;
     }

@@ -71,7 +71,8 @@ impl Provider {
     }
 
     async fn call_with(&self, token: &str, to: &Connector, line: &str, body: &Value) -> (u16, Value) {
-        let ((method, path), body) = (line.split_once(' ').expect("a method and a path"), body.to_string());
+        let (method, path) = line.split_once(' ').expect("a method and a path");
+        let body = body.to_string();
         // In this version, a response ends with its connection, and is not in chunks.
         let request = format!(
             "{method} /scim/v2{path} HTTP/1.0\r\nauthorization: Bearer {token}\r\ncontent-length: {}\r\n\r\n{body}",
@@ -133,14 +134,17 @@ async fn listed(cluster: &Cluster, text: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leaver_passes_no_gate_once_the_provider_has_its_answer() {
-    let (cluster, provider) = (Cluster::form(1).await, Provider::new());
+    let cluster = Cluster::form(1).await;
+    let provider = Provider::new();
     let checked = command(&cluster, &format!("connect check {}", provider.path("idp.toml").display())).await;
     assert!(checked.out.contains("Okta: group:sample=20team#member@user:00u"), "{checked:?}");
     let grants = ["document:plan#viewer@group:eng#member", "document:plan#viewer@user:eve"];
     cluster.client(0).write(grants.map(touch)).await.expect("valid");
-    let (edge, mut idp) = (Edge::start(&cluster).await, provider.connector(&cluster, "one").await);
+    let edge = Edge::start(&cluster).await;
+    let mut idp = provider.connector(&cluster, "one").await;
     assert_eq!(provider.call_with("wrong", &idp, "GET /Users", &Value::Null).await.0, 401);
-    let (tom, eve) = (provider.user(&idp, "tom").await, provider.user(&idp, "eve").await);
+    let tom = provider.user(&idp, "tom").await;
+    let eve = provider.user(&idp, "eve").await;
     provider.group(&idp, "Eng", &[&tom]).await;
     let gates = async || [edge.gate("tom").await, edge.gate("eve").await];
     for _ in 0..2 {
@@ -170,7 +174,8 @@ async fn a_leaver_passes_no_gate_once_the_provider_has_its_answer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_while_one_connector_takes_over_from_another() {
-    let (cluster, provider) = (Cluster::form(1).await, Provider::new());
+    let cluster = Cluster::form(1).await;
+    let provider = Provider::new();
     let first = provider.connector(&cluster, "first").await;
     let ada = provider.user(&first, "ada").await;
     let mut second = provider.connector(&cluster, "second").await;
@@ -192,7 +197,8 @@ async fn no_request_fails_while_one_connector_takes_over_from_another() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_restore_what_the_provider_does_not_send_again_goes_with_the_confirmation() {
-    let (mut cluster, provider) = (Cluster::form(1).await, Provider::new());
+    let mut cluster = Cluster::form(1).await;
+    let provider = Provider::new();
     let is_incomplete = async |cluster: &Cluster| {
         let ran = run_at(cluster, 0, &["cluster", "status", "--check", "--json"]).await;
         ran.out.contains("SOURCE_INCOMPLETE")

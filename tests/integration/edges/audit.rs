@@ -83,7 +83,8 @@ async fn gate(edge: &Edge, request_id: &str, user: &str, target: &str) -> String
 async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them() {
     const TOM: &str = "document:plan#view@user:tom";
     let folder = tempfile::tempdir().expect("a folder");
-    let (of_node, of_edge) = (folder.path().join("node.log"), folder.path().join("edge.log"));
+    let of_node = folder.path().join("node.log");
+    let of_edge = folder.path().join("edge.log");
     let chosen = ["--audit-types", "document", "--audit-caveat-values", "amount"];
     let cluster = Cluster::form_with(1, Settings { flags: flags(&of_node, &chosen), ..Settings::default() }).await;
     let node = cluster.client(0);
@@ -134,7 +135,8 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
 
     // What a node answers for the edge has both lines, and that of the node has the path.
     check(&edge.client, "forwarded", TOM, fully()).await;
-    let (here, there) = (lines_of(&of_edge, "forwarded").await, lines_of(&of_node, "forwarded").await);
+    let here = lines_of(&of_edge, "forwarded").await;
+    let there = lines_of(&of_node, "forwarded").await;
     assert_has(&here[0], &json!({ "forwarded": true, "answer": "allowed", "index": there[0]["index"] }));
     assert_has(&there[0], &json!({ "actor": "clerk", "path": path }));
 
@@ -180,7 +182,8 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
 async fn a_log_that_cannot_be_written_stops_only_the_checks_that_require_it() {
     const QUESTION: &str = "document:plan#view@user:tom";
     let folder = tempfile::tempdir().expect("a folder");
-    let (home, away) = (folder.path().join("home"), folder.path().join("away"));
+    let home = folder.path().join("home");
+    let away = folder.path().join("away");
     fs::create_dir(&home).expect("writable");
     let required = ["--audit-types", "document", "--audit-checks-required", "true"];
     let settings = Settings { flags: flags(&home.join("node.log"), &required), ..Settings::default() };

@@ -10,7 +10,8 @@ use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, eventually, run_at, tou
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
     let mut cluster = Cluster::form(1).await;
-    let (node, address) = (cluster.client(0), cluster.nodes[0].client_address.clone());
+    let node = cluster.client(0);
+    let address = cluster.nodes[0].client_address.clone();
     node.write([touch(TUPLE)]).await.expect("valid");
     let flags = ["--client-key", "asks", "--max-staleness", "1h"];
     let edge = Edge::follow(&address, KEY, &flags).await;

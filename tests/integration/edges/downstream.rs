@@ -11,7 +11,8 @@ use crate::harness::{Cluster, Fault, KEY, SETTLE_LIMIT, delete, eventually, full
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either() {
     let cluster = Cluster::form(3).await;
-    let (node, address) = (cluster.client(0), cluster.nodes[0].client_address.clone());
+    let node = cluster.client(0);
+    let address = cluster.nodes[0].client_address.clone();
     node.write([touch(TUPLE)]).await.expect("valid");
     // The key of the nodes is good for the upper edge, too, and there is one that is not good for edges.
     let keys = tempfile::tempdir().expect("a folder");
@@ -48,7 +49,8 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
         assert_eq!(ran.code, Some(0), "{ran:?}");
         ran.out.lines().count()
     };
-    let (above, below) = (status(&address, KEY).await, status(&upper.address, reader).await);
+    let above = status(&address, KEY).await;
+    let below = status(&upper.address, reader).await;
     assert!(above + below == 3 && below >= 1, "{above} above, {below} below");
     let refused = Edge::in_folder(with_rules(), &upper.address, reader, &[]).await;
     eventually("the edge says why it cannot answer", SETTLE_LIMIT, async || {

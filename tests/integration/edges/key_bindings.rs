@@ -19,11 +19,13 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
     let cluster = Cluster::form(1).await;
     let stored = ["document:plan#viewer@group:eng#member", "group:eng#member@user:tom"];
     cluster.client(0).write(stored.map(touch)).await.expect("valid");
-    let (node, file) = (&cluster.nodes[0].client_address, file.to_str().expect("plain"));
+    let node = &cluster.nodes[0].client_address;
+    let file = file.to_str().expect("plain");
     let edge = Edge::follow(node, KEY, &["--key-file", file]).await;
 
     // The edge holds documents, and passes questions about groups on.
-    let (document, group) = ("document:plan#view@user:tom", "group:eng#member@user:tom");
+    let document = "document:plan#view@user:tom";
+    let group = "group:eng#member@user:tom";
     for (key, question, expected) in [
         (&docs, document, [true; 4]),
         (&docs, group, [false; 4]),
@@ -31,7 +33,8 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
         (&groups, group, [true; 4]),
         (&lists, document, [false, false, true, false]),
     ] {
-        let (mut client, item) = (Client::with_key(&edge.address, Some(key)), check_item(question));
+        let mut client = Client::with_key(&edge.address, Some(key));
+        let item = check_item(question);
         let resources = LookupResourcesRequest {
             resource_object_type: item.resource.clone().expect("given").object_type,
             permission: item.permission.clone(),

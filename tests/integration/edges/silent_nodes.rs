@@ -28,14 +28,16 @@ async fn an_edge_answers_without_a_gap_whichever_node_falls_silent() {
     let edge = Edge::start(&cluster).await;
     // The node that the edge follows; then the leader, which may be another one; then one that does both.
     for case in ["followed", "leader", "both"] {
-        let (at, leader) = (followed(&cluster).await, cluster.leader().await);
+        let at = followed(&cluster).await;
+        let leader = cluster.leader().await;
         if case == "both" && at != leader {
             let node_id = u64::try_from(at).expect("it is small") + 1;
             cluster.client(at).transfer_leader(node_id).await.expect("it is well");
         }
         let silent = if case == "leader" { leader } else { at };
         cluster.nodes[silent].inflict(Fault::Pause);
-        let (begun, mut asked) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut asked = 0;
         while begun.elapsed() < SILENT {
             let status = edge.gate("tom").await;
             assert_eq!(status, 200, "{case}: after {:?}: {}", begun.elapsed(), edge.get("/readyz", "").await);

@@ -96,7 +96,9 @@ fn rule(path: &str) -> String {
 async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_taken_over() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
-    let (servers, clients, next) = (Authority::new(), Authority::new(), Authority::new());
+    let servers = Authority::new();
+    let clients = Authority::new();
+    let next = Authority::new();
     let home = tempfile::tempdir().expect("a folder");
     let write = |folder: &Path, name: &str, text: &str| fs::write(folder.join(name), text).expect("writable");
     servers.issue(home.path(), "edge");

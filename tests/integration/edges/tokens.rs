@@ -13,7 +13,8 @@ use crate::tokens::write_key_file;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_users_are_known_by_tokens_also_after_a_new_key() {
-    let (home, provider) = (tempfile::tempdir().expect("a folder"), Provider::start(None).await);
+    let home = tempfile::tempdir().expect("a folder");
+    let provider = Provider::start(None).await;
     let file = home.path().join("keys.toml");
     write_key_file(&file, &provider, "");
     let rules = format!(
@@ -32,7 +33,8 @@ async fn clients_and_users_are_known_by_tokens_also_after_a_new_key() {
         let mut docs = with(json!({ "scope": "docs" }));
         assert!(docs.check("document:plan#view@user:tom", None).await.expect("its own type").allowed);
         let item = check_item("document:plan#view@user:tom");
-        let (resource_object_type, permission) = ("document".to_owned(), item.permission);
+        let resource_object_type = "document".to_owned();
+        let permission = item.permission;
         let lookup =
             LookupResourcesRequest { resource_object_type, permission, subject: item.subject, ..Default::default() };
         let mut found = docs.permissions.lookup_resources(lookup).await.expect("its own type").into_inner();

@@ -140,7 +140,8 @@ impl Client {
             optional_cursor: None,
         };
         let mut stream = self.permissions.clone().read_relationships(request).await?.into_inner();
-        let (mut found, mut read_at) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut read_at = None;
         while let Some(row) = stream.message().await? {
             found.push(relationship_text(&row.relationship.expect("a row holds a relationship")));
             read_at = row.read_at;

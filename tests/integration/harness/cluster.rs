@@ -136,7 +136,8 @@ impl Cluster {
     /// Prepares one more node, which is not started. Returns its position.
     pub(crate) fn prepare_one_more(&mut self) -> usize {
         let index = self.nodes.len();
-        let (client, peer) = (self.ports.client(index), self.ports.peer(index));
+        let client = self.ports.client(index);
+        let peer = self.ports.peer(index);
         let node = Node::prepare(self.home.path(), &format!("node-{}", index + 1), client, peer, &self.settings);
         self.nodes.push(node);
         index

@@ -65,7 +65,8 @@ pub(crate) async fn run_command(mut command: Command, limit: Duration) -> Ran {
     let what = format!("{command:?}");
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary under test starts");
-    let (out, err) = (drain(child.stdout.take()), drain(child.stderr.take()));
+    let out = drain(child.stdout.take());
+    let err = drain(child.stderr.take());
     let mut guard = Ends(child);
     let status =
         eventually(&what, limit, async || guard.0.try_wait().expect("a child can be asked").ok_or("it still runs"))

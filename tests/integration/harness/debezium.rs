@@ -77,7 +77,8 @@ impl Debezium {
         fs::write(path("ca.pem"), authority.pem()).expect("writable");
         let read = |name: &str| fs::read_to_string(path(name)).expect("it was issued");
         fs::write(path("both.pem"), format!("{}{}", read("broker.key"), read("broker.pem"))).expect("writable");
-        let (module, listener) = ("org.apache.kafka.common.security", "listener.name.sasl_ssl");
+        let module = "org.apache.kafka.common.security";
+        let listener = "listener.name.sasl_ssl";
         fs::write(
             path("server.properties"),
             format!(
@@ -116,7 +117,8 @@ impl Debezium {
             path
         };
         let connectors = connectors.into_iter().map(connector).collect();
-        let (kafka, connect) = (Process(None), Process(None));
+        let kafka = Process(None);
+        let connect = Process(None);
         let mut all = Self { programs, broker, secured, kafka, connect, connectors, home };
         let settings = all.path("server.properties");
         let user = format!("SCRAM-SHA-512=[name=quorate,password={SECRET}]");
@@ -147,7 +149,8 @@ impl Debezium {
 
     /// Starts Kafka Connect, which needs some seconds until it resumes.
     pub(crate) fn run_connect(&mut self) {
-        let (worker, program) = (self.path("worker.properties"), "org.apache.kafka.connect.cli.ConnectStandalone");
+        let worker = self.path("worker.properties");
+        let program = "org.apache.kafka.connect.cli.ConnectStandalone";
         let mut command = self.java("debezium", &[program, &worker]);
         command.args(&self.connectors);
         self.connect = Process::start(command, &self.home.path().join("connect.log"));

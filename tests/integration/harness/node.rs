@@ -105,7 +105,8 @@ impl Node {
         fs::write(&config, text).expect("the test's folder is writable");
         // Flushed, since an operator wrote it long before a power cut, which is only about what the node flushes.
         File::open(&config).and_then(|file| file.sync_all()).expect("a file can be flushed");
-        let (name, flags) = (name.to_owned(), settings.flags.clone());
+        let name = name.to_owned();
+        let flags = settings.flags.clone();
         Self {
             name,
             data,
@@ -149,7 +150,8 @@ impl Node {
 
     /// Waits until the process that was spawned accepts connections.
     pub(crate) async fn ready(&mut self) -> String {
-        let (name, out) = (self.name.clone(), self.out_path());
+        let name = self.name.clone();
+        let out = self.out_path();
         let process = self.process.as_mut().expect("it was spawned");
         eventually(&format!("{name} is ready"), START_LIMIT, async || {
             let ended = process.try_wait().expect("a child can be asked");

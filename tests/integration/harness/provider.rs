@@ -41,7 +41,9 @@ impl Provider {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http{}://{}", tls.map_or("", |_| "s"), listener.local_addr().expect("bound"));
         let state = Arc::new(Mutex::new(State { key: new_key(), key_id: 1, fetches: 0 }));
-        let (acceptor, own_url, shared) = (tls.map(acceptor), url.clone(), Arc::clone(&state));
+        let acceptor = tls.map(acceptor);
+        let own_url = url.clone();
+        let shared = Arc::clone(&state);
         let server = tokio::spawn(async move {
             while let Ok((tcp, _)) = listener.accept().await {
                 // What a client breaks off is its own problem.
@@ -97,7 +99,8 @@ fn acceptor(folder: &Path) -> TlsAcceptor {
 }
 
 async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, url: &str, state: &Mutex<State>) -> std::io::Result<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await? > 2 {}
     let document = if head.starts_with("GET /keys ") {
         let mut state = state.lock();

@@ -14,7 +14,7 @@ pub fn broken(model: &Model, first_seen: &BTreeMap<u64, u64>, clocks: &WallClock
     for (index, until, _) in &model.removals {
         let seen = first_seen.get(index).copied().unwrap_or(0);
         // The latest time that each clock showed until then.
-        let mut said: Vec<u64> = (1..=voters).map(|node| clocks.range(node, (0, seen)).1).collect();
+        let mut said: Vec<u64> = (1..=voters).map(|node| clocks.range(node, 0, seen).1).collect();
         said.sort_unstable();
         let confirmed = said[voters - 1 - voters / 2];
         if until.0 + grace > confirmed {

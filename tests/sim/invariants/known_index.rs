@@ -20,7 +20,8 @@ impl Floors {
         let mut ended: Vec<_> = ended.collect();
         ended.sort_unstable();
         let mut highest = 0;
-        let (mut by_number, mut by_ms) = (Vec::new(), Vec::new());
+        let mut by_number = Vec::new();
+        let mut by_ms = Vec::new();
         for (moment, index) in ended {
             highest = highest.max(index);
             by_number.push((moment.number, highest));

@@ -27,7 +27,8 @@ pub fn broken(history: &[Op]) -> Vec<String> {
         events.insert(op.seen.ended.number, Event::Ended(op));
     }
     // The highest index that was known when an operation began: of all nodes, and of each node.
-    let (mut highest, mut of_nodes) = (0, BTreeMap::new());
+    let mut highest = 0;
+    let mut of_nodes = BTreeMap::new();
     let mut begun: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
     for event in events.values() {
         match event {

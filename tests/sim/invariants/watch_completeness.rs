@@ -21,7 +21,8 @@ pub fn broken(watched: &[Watched], model: &Model) -> Vec<String> {
         let told: Vec<_> = watcher.told.iter().map(|(index, changes)| (*index, in_order(changes.clone()))).collect();
         if told != expected {
             let at = told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
-            let (told, expected) = (told.get(at), expected.get(at));
+            let told = told.get(at);
+            let expected = expected.get(at);
             broken.push(format!("watcher {number}: told {told:?}, not {expected:?}"));
         }
     }
@@ -44,7 +45,8 @@ fn wanted(watcher: &Watched, changes: &[Change]) -> Vec<Change> {
 }
 
 fn snapshot(watcher: &Watched, model: &Model) -> Option<String> {
-    let (told, seen) = (watcher.snapshot.as_ref()?, watcher.snapshot_seen.as_ref()?);
+    let told = watcher.snapshot.as_ref()?;
+    let seen = watcher.snapshot_seen.as_ref()?;
     let [earliest, last] = model.times(watcher.start, seen);
     let state = model.state(watcher.start);
     let must = state.iter().filter(|tuple| !is_over(&tuple.qualifiers, last)).map(name);

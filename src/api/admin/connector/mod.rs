@@ -33,7 +33,8 @@ impl Connectors {
     /// The call of a request and the source that it names, if its key may access that source.
     async fn reach<T: Sync>(&self, request: &Request<T>, name: &str) -> Result<(Call, SourceName), Status> {
         let source = named(request, name)?;
-        let (binding, call) = (binding(request), call(&self.services, request).await?);
+        let binding = binding(request);
+        let call = call(&self.services, request).await?;
         if binding.types().is_some() {
             match self.services.list_sources(call, Some(source.clone())).await {
                 Ok(found) => binding.require_all(found.iter().flat_map(owned_types)).map_err(to_status)?,
@@ -89,7 +90,9 @@ impl ConnectorService for Connectors {
         note_what(|| json!({ "source": source.as_str(), "keep_relationships": keep }));
         let removed = self.services.remove_source(call, source, keep).await.map_err(to_status)?;
         note_answer(|| json!({ "rows": removed.rows, "done": removed.done }));
-        let (done, removed_rows, zookie) = (removed.done, removed.rows, removed.zookie.encode());
+        let done = removed.done;
+        let removed_rows = removed.rows;
+        let zookie = removed.zookie.encode();
         Ok(Response::new(wire::RemoveSourceResponse { done, removed_rows, zookie }))
     }
 
@@ -102,7 +105,8 @@ impl ConnectorService for Connectors {
             name => Some(SourceName::new(name).map_err(|error| to_status(error.into()))?),
         };
         let call = call(&self.services, &request).await?;
-        let (binding, is_named) = (binding(&request), only.is_some());
+        let binding = binding(&request);
+        let is_named = only.is_some();
         let mut sources = self.services.list_sources(call, only).await.map_err(to_status)?;
         if is_named {
             binding.require_all(sources.iter().flat_map(owned_types)).map_err(to_status)?;
@@ -225,7 +229,8 @@ impl ConnectorService for Connectors {
         let given = |text: String| if text.is_empty() { None } else { Some(text) };
         let retried = self.services.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;
         note_answer(|| json!({ "applied": retried.applied, "handed_back": retried.handed_back }));
-        let (applied, handed_back) = (retried.applied, retried.handed_back);
+        let applied = retried.applied;
+        let handed_back = retried.handed_back;
         Ok(Response::new(wire::RetryRowsResponse { applied, handed_back }))
     }
 }

@@ -37,7 +37,8 @@ pub(super) fn to_debug_information(explained: Explained) -> wire::DebugInformati
 fn to_trace(proof: &Proof, subject: &SubjectRef, led: Vec<String>, numbers: &mut u32) -> wire::CheckDebugTrace {
     *numbers += 1;
     let number = *numbers;
-    let (mut traces, mut notes) = (Vec::new(), led);
+    let mut traces = Vec::new();
+    let mut notes = led;
     let mut expires_at = None;
     for step in &proof.steps {
         match step {

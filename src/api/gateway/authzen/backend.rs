@@ -63,7 +63,9 @@ impl GrpcBackend {
         first: &str,
     ) -> Result<Self, Status> {
         let admitted = Mutex::new(Some(key.begin(&headers, &extensions, Method::at(first))?));
-        let (services, key, language) = (services.clone(), key.clone(), Language::Spicedb);
+        let services = services.clone();
+        let key = key.clone();
+        let language = Language::Spicedb;
         Ok(Self { services, key, headers, extensions, language, model: None, admitted })
     }
 
@@ -210,8 +212,10 @@ impl Decide for GrpcBackend {
         };
         let request = self.request(RESOURCES, message)?;
         let answers = self.permissions().lookup_resources(request).await.map_err(|status| unanswered(&status))?;
-        let (mut answers, most) = (answers.into_inner(), page.limit.unwrap_or(PAGE).min(PAGE));
-        let (mut found, mut last) = (FoundObjects::default(), None);
+        let mut answers = answers.into_inner();
+        let most = page.limit.unwrap_or(PAGE).min(PAGE);
+        let mut found = FoundObjects::default();
+        let mut last = None;
         for count in 0.. {
             let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
             if count == most {
@@ -264,7 +268,8 @@ impl Decide for GrpcBackend {
         };
         let request = self.request(SUBJECTS, message)?;
         let answers = self.permissions().lookup_subjects(request).await.map_err(|status| unanswered(&status))?;
-        let (mut answers, most) = (answers.into_inner(), page.limit.unwrap_or(PAGE).min(PAGE));
+        let mut answers = answers.into_inner();
+        let most = page.limit.unwrap_or(PAGE).min(PAGE);
         let mut passed = blake3::Hasher::new();
         for _ in 0..skipped {
             let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
@@ -279,7 +284,8 @@ impl Decide for GrpcBackend {
             let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
             found.zookie = zookie(answer.looked_up_at);
             if count == most {
-                let (until, before) = (skipped + count, short(passed.finalize()));
+                let until = skipped + count;
+                let before = short(passed.finalize());
                 found.next = Some(format!("{until}.{digest}.{before}.{}", found.zookie));
                 break;
             }

@@ -45,7 +45,8 @@ pub(in crate::gateway) fn add(
 ) -> Router {
     let authzen = AuthZen { services: services.clone(), key: key.clone(), languages, memory: MemoryBudget::default() };
     Endpoint::ALL.into_iter().fold(router, |router, endpoint| {
-        let (here, there) = (authzen.clone(), authzen.clone());
+        let here = authzen.clone();
+        let there = authzen.clone();
         let plain = async move |request: Request<Body>| here.answer(endpoint, None, request).await;
         let of_store = async move |Path(store): Path<String>, request: Request<Body>| {
             there.answer(endpoint, Some(store), request).await

@@ -29,7 +29,8 @@ mod question;
 /// The calls, and the refusal of all others below `/stores`.
 pub(super) fn router(gateway: Gateway) -> Router {
     let router = all().into_iter().fold(Router::new(), |router, route| {
-        let (path, verb) = (route.method.path, route.verb);
+        let path = route.method.path;
+        let verb = route.verb;
         let gateway = gateway.clone();
         let handle =
             async move |names: RawPathParams, request: Request<Body>| pass(gateway, route, &names, request).await;

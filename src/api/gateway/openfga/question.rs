@@ -59,7 +59,8 @@ fn parameters(query: &str) -> Result<Map<String, Json>, Status> {
     let mut fields = Map::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
-        let (name, value) = (decode(name)?, decode(value)?);
+        let name = decode(name)?;
+        let value = decode(value)?;
         if fields.insert(name.clone(), value.into()).is_some() {
             return Err(Status::invalid_argument(format!("too many values for field {name:?}")));
         }

@@ -18,7 +18,8 @@ use crate::tests::{KEY, TestAdmin};
 
 /// Each path with its question, and the call that it stands for.
 fn questions() -> [(&'static str, Value, &'static str); 5] {
-    let (user, view) = (json!({ "type": "user", "id": "tom" }), json!({ "name": "view" }));
+    let user = json!({ "type": "user", "id": "tom" });
+    let view = json!({ "name": "view" });
     let document = json!({ "type": "document", "id": "a" });
     let one = json!({ "subject": user, "action": view, "resource": document });
     [
@@ -91,8 +92,8 @@ fn audit_log(folder: &Path) -> std::path::PathBuf {
 
 #[tokio::test]
 async fn a_question_needs_the_scope_of_its_call() {
-    let (reader, writer) =
-        (GuardedSite::start(&[Scope::Read], |_| ()).await, GuardedSite::start(&[Scope::Write], |_| ()).await);
+    let reader = GuardedSite::start(&[Scope::Read], |_| ()).await;
+    let writer = GuardedSite::start(&[Scope::Write], |_| ()).await;
     for (path, question, _) in questions() {
         let answer = reader.ask(path, &question).await;
         assert_eq!(answer.code, StatusCode::OK, "{path}: {answer:?}");

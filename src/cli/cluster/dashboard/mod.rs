@@ -37,13 +37,12 @@ pub(super) async fn run(connection: &ConnectionArgs, interval: Duration) -> Resu
         first = surveyor.look() => DashboardFrame::of(first?, &mut tracker),
         Some(Input::Quit) = inputs.next() => return Ok(Exit::Done),
     };
-    let mut canvas = match io::stdout().is_terminal() && !connection.json {
-        true => {
-            let (screen, keys) = Screen::enter()?;
-            inputs = select(inputs, keys).boxed();
-            Display::Terminal(screen)
-        }
-        false => Display::Lines { output: Output::new(), json: connection.json },
+    let mut canvas = if io::stdout().is_terminal() && !connection.json {
+        let (screen, keys) = Screen::enter()?;
+        inputs = select(inputs, keys).boxed();
+        Display::Terminal(screen)
+    } else {
+        Display::Lines { output: Output::new(), json: connection.json }
     };
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

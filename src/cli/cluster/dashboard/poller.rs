@@ -43,7 +43,9 @@ impl<'a> ClusterPoller<'a> {
         let named = join_all(self.named.iter().map(|node| self.ask(node)));
         let members = self.ask_members(self.members.keys());
         let (named, members) = join(named, members).await;
-        let (mut problem, mut answers, mut waiting) = (None, Vec::new(), BTreeMap::new());
+        let mut problem = None;
+        let mut answers = Vec::new();
+        let mut waiting = BTreeMap::new();
         for said in named {
             match said {
                 Ok(said) => answers.push(said),

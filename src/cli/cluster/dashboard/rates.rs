@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn rates_come_from_two_looks_and_survive_a_restart() {
-        let (mut tracker, begin) = (RateTracker::default(), Instant::now());
+        let mut tracker = RateTracker::default();
+        let begin = Instant::now();
         let first = tracker.take(&view(3, 100, &[(1, Some(10)), (2, None)]), begin);
         assert!(first.commits.is_empty() && first.nodes.is_empty() && first.elections == 0);
         let later = begin + Duration::from_secs(2);
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn the_memory_is_bounded() {
-        let (mut tracker, begin) = (RateTracker::default(), Instant::now());
+        let mut tracker = RateTracker::default();
+        let begin = Instant::now();
         let all = (0..200).map(|n| tracker.take(&view(1, n, &[(1, None)]), begin + Duration::from_secs(n)));
         assert_eq!(all.last().expect("many").commits.len(), SPARKLINE_LENGTH);
     }

@@ -150,7 +150,8 @@ impl OpenfgaEndpoint {
     }
 
     pub(super) async fn stores(&self) -> Result<Vec<Store>, Failure> {
-        let (mut stores, mut token) = (Vec::new(), String::new());
+        let mut stores = Vec::new();
+        let mut token = String::new();
         loop {
             let request = ListStoresRequest { page_size: Some(PAGE), continuation_token: token, name: String::new() };
             let request = &request;
@@ -175,7 +176,8 @@ impl OpenfgaEndpoint {
 
     /// Returns the models, newest first.
     pub(super) async fn models(&self, store: &str) -> Result<Vec<AuthorizationModel>, Failure> {
-        let (mut models, mut token) = (Vec::new(), String::new());
+        let mut models = Vec::new();
+        let mut token = String::new();
         loop {
             let request = ReadAuthorizationModelsRequest {
                 store_id: store.to_owned(),
@@ -231,7 +233,8 @@ impl OpenfgaEndpoint {
         model: &str,
         assertions: Vec<Assertion>,
     ) -> Result<(), Failure> {
-        let (store_id, authorization_model_id) = (store.to_owned(), model.to_owned());
+        let store_id = store.to_owned();
+        let authorization_model_id = model.to_owned();
         let request = &WriteAssertionsRequest { store_id, authorization_model_id, assertions };
         let written = self.change(|mut it| async move { it.write_assertions(request.clone()).await }).await;
         written.map(drop).map_err(|error| self.explain(error))

@@ -109,7 +109,7 @@ async fn migrate(
     let mut moving = Vec::new();
     for store in stores {
         let mut one = StoreCopy::begin(source, destination, ids, store).await?;
-        one.settle(source, destination, ids, (args.follow, args.patience)).await?;
+        one.settle(source, destination, ids, args.follow, args.patience).await?;
         moving.push(one);
     }
     Ok(moving)
@@ -121,7 +121,8 @@ async fn follow(
     ids: &mut IdMap,
     moving: &mut [StoreCopy],
 ) -> Result<std::convert::Infallible, Failure> {
-    let (bar, mut total) = (progress(None), 0);
+    let bar = progress(None);
+    let mut total = 0;
     loop {
         let mut changes = 0;
         for one in &mut *moving {

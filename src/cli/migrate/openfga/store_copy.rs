@@ -81,7 +81,10 @@ impl StoreCopy {
         };
         ids.keep(&store.id, &copied)?;
         let moved = StoreCopyResult { id: store.id, name: store.name, ..StoreCopyResult::default() };
-        let (latest, models, earlier, token) = (String::new(), Vec::new(), AtomicUsize::new(0), String::new());
+        let latest = String::new();
+        let models = Vec::new();
+        let earlier = AtomicUsize::new(0);
+        let token = String::new();
         let mut moving = Self { moved, copied, latest, models, earlier, start, token, touched: None };
         moving.copy_models(source, destination, ids).await?;
         let there = moving.copy_tuples(source, destination).await?;
@@ -97,8 +100,10 @@ impl StoreCopy {
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
     ) -> Result<(), Failure> {
-        let (from, to) = (&self.moved.id, self.copied.id.clone());
-        let (wanted, known) = (source.models(from).await?, destination.models(&to).await?);
+        let from = &self.moved.id;
+        let to = self.copied.id.clone();
+        let wanted = source.models(from).await?;
+        let known = destination.models(&to).await?;
         self.models.clear();
         for model in wanted.iter().rev() {
             let copy = self.copied.models.get(&model.id).unwrap_or(&model.id).clone();
@@ -124,7 +129,8 @@ impl StoreCopy {
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
     ) -> Result<TupleHashes, Failure> {
-        let (store, mut all) = (self.moved.id.clone(), TupleHashes::default());
+        let store = self.moved.id.clone();
+        let mut all = TupleHashes::default();
         let bar = progress(None);
         let pages = stream::try_unfold(Some(String::new()), |token| {
             let store = store.as_str();
@@ -152,7 +158,8 @@ impl StoreCopy {
 
     /// Deletes tuples that only the destination has: the source may have deleted them since an earlier run.
     async fn delete_others(&mut self, destination: &OpenfgaEndpoint, there: &TupleHashes) -> Result<(), Failure> {
-        let (mut token, mut others) = (String::new(), Vec::new());
+        let mut token = String::new();
+        let mut others = Vec::new();
         loop {
             let page = destination.read(&self.copied.id, token).await?;
             others.extend(page.tuples.into_iter().filter_map(|tuple| tuple.key).filter(|tuple| !there.has(tuple)));
@@ -176,7 +183,8 @@ impl StoreCopy {
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
     ) -> Result<usize, Failure> {
-        let (mut changes, mut token) = (Vec::new(), self.token.clone());
+        let mut changes = Vec::new();
+        let mut token = self.token.clone();
         loop {
             let page = source.changes(&self.moved.id, token.clone(), self.start).await?;
             let is_last = page.changes.is_empty();
@@ -215,14 +223,15 @@ impl StoreCopy {
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
-        (goes_on, patience): (bool, Duration),
+        goes_on: bool,
+        patience: Duration,
     ) -> Result<(), Failure> {
         let begin = Instant::now();
         loop {
             self.catch_up(source, destination, ids).await?;
             self.touched = goes_on.then(ChangedTuples::default);
-            let (there, here) =
-                (TupleHashes::of(source, &self.moved.id).await?, TupleHashes::of(destination, &self.copied.id).await?);
+            let there = TupleHashes::of(source, &self.moved.id).await?;
+            let here = TupleHashes::of(destination, &self.copied.id).await?;
             self.moved.tuples = here.count();
             if goes_on {
                 // Read all changes that the source made during the comparison.
@@ -353,7 +362,8 @@ impl ChangedTuples {
 
 impl TupleHashes {
     pub(super) async fn of(side: &OpenfgaEndpoint, store: &str) -> Result<Self, Failure> {
-        let (mut all, mut token) = (Self::default(), String::new());
+        let mut all = Self::default();
+        let mut token = String::new();
         loop {
             let page = side.read(store, token).await?;
             page.tuples.iter().filter_map(|tuple| tuple.key.as_ref()).for_each(|key| all.add(key));
@@ -434,7 +444,8 @@ mod tests {
             object: "document:1".to_owned(),
             condition: condition.map(|name| RelationshipCondition { name: name.to_owned(), context: None }),
         };
-        let (mut one, mut other) = (TupleHashes::default(), TupleHashes::default());
+        let mut one = TupleHashes::default();
+        let mut other = TupleHashes::default();
         one.add(&tuple("user:a", None));
         other.add(&tuple("user:a", Some("low")));
         let mut touched = ChangedTuples::default();

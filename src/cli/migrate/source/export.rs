@@ -276,7 +276,8 @@ type ExportedPage = Option<(Vec<Relationship>, Option<Cursor>)>;
 
 /// Collects a page from a stream of single relationships.
 async fn gather(stream: &mut Streaming<ReadRelationshipsResponse>) -> Result<ExportedPage, tonic::Status> {
-    let (mut relationships, mut cursor) = (Vec::new(), None);
+    let mut relationships = Vec::new();
+    let mut cursor = None;
     while relationships.len() < PAGE as usize {
         let Some(item) = stream.message().await? else { break };
         relationships.extend(item.relationship);

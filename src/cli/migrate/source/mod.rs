@@ -191,7 +191,8 @@ impl SourceArgs {
 
 /// Explains `error`, which a call to the source at `endpoint` returned.
 pub(in crate::cli::migrate) fn problem(endpoint: &str, error: CallError) -> Failure {
-    let (met_nobody, code) = (error.met_nobody(), error.code());
+    let met_nobody = error.met_nobody();
+    let code = error.code();
     let failure = Failure::from(error).at(format_args!("the source at {endpoint}"));
     match (met_nobody, code) {
         (true, _) => failure.hint(

@@ -77,7 +77,8 @@ impl Differences {
             (self.only_source, self.only_here) = (Vec::new(), Vec::new());
             let mut left = Vec::new();
             for candidate in candidates {
-                let (there, here) = (find(sides, true, &candidate).await?, find(sides, false, &candidate).await?);
+                let there = find(sides, true, &candidate).await?;
+                let here = find(sides, false, &candidate).await?;
                 if there == here {
                     continue;
                 }

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn the_order_does_not_matter_and_everything_else_does() {
-        let (one, two) = ("doc:1#viewer@user:a[cave:{\"x\":1}]", "team:1#member@user:a");
+        let one = "doc:1#viewer@user:a[cave:{\"x\":1}]";
+        let two = "team:1#member@user:a";
         assert_eq!(of(&[one, two]).differing(&of(&[two, one])), [0usize; 0]);
         assert_eq!((of(&[one, two]).count(), of(&[one, two]).count_of("doc")), (2, 1));
         for other in [

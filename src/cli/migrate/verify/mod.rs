@@ -72,7 +72,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
     let here = read(&sides, false, &here, args.patience, None).await?;
     let differences = Differences::find(&sides, &there, &here, args.patience).await?;
     let answers = Answers::compare(&sides, &head.schema, sample).await?;
-    report(connection.json, same_schema, (&there, &here), &differences, &answers)?;
+    report(connection.json, same_schema, &there, &here, &differences, &answers)?;
     if same_schema && differences.is_empty() && answers.differ.is_empty() {
         return Ok(Exit::Done);
     }
@@ -121,7 +121,8 @@ fn same_meaning(one: &str, other: &str) -> bool {
 fn report(
     as_json: bool,
     same_schema: bool,
-    (there, here): (&Fingerprint, &Fingerprint),
+    there: &Fingerprint,
+    here: &Fingerprint,
     differences: &Differences,
     answers: &Answers,
 ) -> Result<(), Failure> {

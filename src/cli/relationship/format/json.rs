@@ -132,7 +132,8 @@ impl<R: BufRead> JsonRecords<R> {
 
     /// Passes the end of the objects whose array has ended. After an error, the next call returns it again.
     fn end_objects(&mut self) -> Result<(), LineError> {
-        let (mut in_text, mut escaped) = (false, false);
+        let mut in_text = false;
+        let mut escaped = false;
         while self.ending > 0 {
             let Some(byte) = self.peek()? else {
                 return Err(self.problem("the file ends inside an object: a part of it is missing"));
@@ -159,7 +160,9 @@ impl<R: BufRead> JsonRecords<R> {
     fn cut(&mut self) -> Result<JsonFragment, LineError> {
         self.value.clear();
         let first = self.line;
-        let (mut depth, mut in_text, mut escaped) = (0_usize, false, false);
+        let mut depth = 0_usize;
+        let mut in_text = false;
+        let mut escaped = false;
         while let Some(byte) = self.peek()? {
             self.take(byte);
             self.value.push(byte);
@@ -198,7 +201,8 @@ impl<R: BufRead> Records for JsonRecords<R> {
             if byte != b'{' && byte != b'"' {
                 return Err(self.problem(format!("expected a JSON object, found {:?}", char::from(byte))));
             }
-            let (line, column) = (self.line, self.column);
+            let line = self.line;
+            let column = self.column;
             self.unfinished = Some(line);
             let cut = self.cut()?;
             self.unfinished = None;
@@ -245,7 +249,8 @@ fn is_list(text: &[u8], depth: usize) -> bool {
 fn tuple(text: &[u8], line: u64, column: u64) -> Result<Tuple, String> {
     let value: Value = serde_json::from_slice(text).map_err(|error| {
         // The parser counts from the beginning of the value.
-        let (below, place) = (error.line().saturating_sub(1) as u64, error.column() as u64);
+        let below = error.line().saturating_sub(1) as u64;
+        let place = error.column() as u64;
         let column = if below == 0 { column + place } else { place };
         let said = error.to_string();
         let what = said.rsplit_once(" at line ").map_or(said.as_str(), |(what, _)| what);

@@ -98,7 +98,8 @@ pub(super) fn open(
 /// Detects the format of a text. Moves its lines up to the first significant one to `head`.
 fn find(path: &Path, text: &mut impl BufRead, head: &mut Vec<u8>) -> Result<Format, Failure> {
     let mut finder = Finder::default();
-    let (mut line, mut kind) = (1, None);
+    let mut line = 1;
+    let mut kind = None;
     while head.len() < HEAD_BYTES {
         let from = head.len();
         // Ignore errors: the reader of the detected format reports them.

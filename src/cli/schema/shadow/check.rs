@@ -61,7 +61,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     }
     let cluster = connection.open(TIMEOUT)?;
     let mut output = Output::new();
-    let (mut different, mut unanswered, mut zookie) = (0, 0, String::new());
+    let mut different = 0;
+    let mut unanswered = 0;
+    let mut zookie = String::new();
     for part in checks.chunks(CHECKS_PER_REQUEST) {
         let request = CheckUnderSchemaRequest {
             schema: Some(schema.clone()),

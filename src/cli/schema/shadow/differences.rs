@@ -113,8 +113,10 @@ pub(super) fn print(
     line: Option<u64>,
     as_json: bool,
 ) -> Result<(), Failure> {
-    let (now, then) = (ShadowAnswer::of(difference.answered.as_ref()), ShadowAnswer::of(difference.tried.as_ref()));
-    let (would, check) = (would_text(difference.would()), question(difference));
+    let now = ShadowAnswer::of(difference.answered.as_ref());
+    let then = ShadowAnswer::of(difference.tried.as_ref());
+    let would = would_text(difference.would());
+    let check = question(difference);
     if as_json {
         let mut document = json!({
             "check": check,

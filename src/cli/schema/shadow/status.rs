@@ -41,9 +41,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
         };
         let picture = ShadowStatus::new(nodes.said.shadow.clone(), answers);
         let mut output = Output::new();
-        match connection.json {
-            true => output.json(&picture.json())?,
-            false => picture.print(&mut output)?,
+        if connection.json {
+            output.json(&picture.json())?
+        } else {
+            picture.print(&mut output)?
         }
         output.flush()?;
         if !args.watch || output.is_abandoned() {
@@ -110,7 +111,8 @@ impl ShadowStatus {
         for (node_id, said) in &self.nodes {
             let number =
                 |of: fn(&GetShadowResponse) -> u64| said.as_ref().map_or("-".to_owned(), |said| of(said).to_string());
-            let (compared, dropped) = (number(|said| said.compared), number(|said| said.dropped));
+            let compared = number(|said| said.compared);
+            let dropped = number(|said| said.dropped);
             rows.add_row([node_id.to_string(), compared, number(different), dropped]);
         }
         output.table(&rows)?;

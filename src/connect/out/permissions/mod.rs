@@ -145,7 +145,9 @@ pub(super) async fn follow<S: StoreApi>(
     let until = if run.once { Some(index(&store.newest().await?)) } else { None };
     let home = PositionTable::take(address, permissions.name).await?;
     home.is_for(|settings| settings == SETTINGS)?;
-    let (held, heard, lag) = (PartialReplica::default(), UnappliedChanges::default(), LagMeter::new());
+    let held = PartialReplica::default();
+    let heard = UnappliedChanges::default();
+    let lag = LagMeter::new();
     let mut follower = TableUpdater { store, run, permissions, home, held, heard, tables: None, lag, at: None };
     let mut stream = store.follow(follower.scope()).await?;
     loop {
@@ -221,7 +223,8 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             let Some((at, zookie)) = self.at.clone().filter(|_| self.tables.is_some()) else { continue };
             let is_done = until.is_some_and(|until| until <= at);
             if is_due || is_done {
-                let (since, age) = (Instant::now(), self.lag.age());
+                let since = Instant::now();
+                let age = self.lag.age();
                 self.home.commit(OutputPosition { zookie, settings: SETTINGS.to_owned(), age }).await?;
                 self.lag.settled(since, at, self.run.metrics);
             }
@@ -240,7 +243,8 @@ impl<S: StoreApi> TableUpdater<'_, S> {
     /// Writes the changes of `state` that the tables lack; returns false if there are none.
     async fn write(&mut self, state: PartialReplicaState) -> Result<bool, ConnectorError> {
         let is_whole = std::mem::take(&mut self.heard.is_whole) || self.tables.is_none();
-        let (touched, subjects) = (std::mem::take(&mut self.heard.touched), std::mem::take(&mut self.heard.subjects));
+        let touched = std::mem::take(&mut self.heard.touched);
+        let subjects = std::mem::take(&mut self.heard.subjects);
         if is_whole {
             (self.run.tell)(ConnectorEvent::Note("all rows are computed and compared".to_owned()));
             self.run.metrics.snapshots.inc();

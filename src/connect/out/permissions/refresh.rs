@@ -103,9 +103,11 @@ impl<'w> Worker<'w> {
     fn suspensions<'s>(&self, subjects: impl IntoIterator<Item = &'s ObjectRef>) -> Result<(), Error> {
         let subjects: Vec<&ObjectRef> = subjects.into_iter().collect();
         for part in subjects.chunks(PART_ROWS) {
-            let (mut there, mut gone) = (Vec::new(), Vec::new());
+            let mut there = Vec::new();
+            let mut gone = Vec::new();
             for object in part {
-                let (set, subject) = (SUSPENDED.to_owned(), object.to_string());
+                let set = SUSPENDED.to_owned();
+                let subject = object.to_string();
                 match self.state.suspended().status(object) {
                     Some(_) => there.push(Membership { set, subject, is_conditional: false, until: None }),
                     None => gone.push((set, subject)),
@@ -119,7 +121,9 @@ impl<'w> Worker<'w> {
     fn all(&self) -> Result<(), Error> {
         let types: HashSet<&TypeName> = self.shapes.all.iter().map(|shape| &shape.definition).collect();
         let mut objects: BTreeMap<TypeName, BTreeSet<ObjectId>> = BTreeMap::new();
-        let (sets, mut there, mut sent) = (self.sets(), Vec::new(), Ok(()));
+        let sets = self.sets();
+        let mut there = Vec::new();
+        let mut sent = Ok(());
         self.state.view().all(&mut |row| {
             let key = &row.tuple.key;
             if types.contains(&key.resource.object_type) {
@@ -164,7 +168,9 @@ impl<'w> Worker<'w> {
         shape: &TablePlan,
         wanted: impl IntoIterator<Item = &'o ObjectId>,
     ) -> Result<(), Error> {
-        let (mut sets, mut objects, mut grants) = (self.sets(), Vec::new(), Vec::new());
+        let mut sets = self.sets();
+        let mut objects = Vec::new();
+        let mut grants = Vec::new();
         for id in wanted {
             let object = ObjectRef { object_type: shape.definition.clone(), object_id: id.clone() };
             let found = match &shape.kind {
@@ -174,7 +180,8 @@ impl<'w> Worker<'w> {
             grants.extend(found.map_err(|error| about(&object, shape, error))?);
             objects.push(id.to_string());
             if objects.len() >= PART_OBJECTS || grants.len() >= PART_ROWS {
-                let (objects, grants) = (std::mem::take(&mut objects), std::mem::take(&mut grants));
+                let objects = std::mem::take(&mut objects);
+                let grants = std::mem::take(&mut grants);
                 self.send(RowBatch::Objects { of, objects, grants })?;
             }
         }
@@ -188,7 +195,8 @@ impl<'w> Worker<'w> {
             touched.iter().partition(|key| self.shapes.leads_on(key));
         let leading: Vec<Node> = leading.into_iter().map(node).collect();
         let by_sets = self.above(leading.iter().cloned().chain(filled))?;
-        let (mut by_each, mut pairs) = (BTreeMap::new(), BTreeMap::new());
+        let mut by_each = BTreeMap::new();
+        let mut pairs = BTreeMap::new();
         if self.shapes.all.iter().any(|shape| shape.kind != TableKind::Sets) {
             let (everyone, others): (Vec<&TupleKey>, Vec<&TupleKey>) =
                 others.into_iter().partition(|key| key.subject.is_wildcard());
@@ -229,7 +237,10 @@ impl<'w> Worker<'w> {
 
     /// Sends changed members. Returns the sets that may have been empty before: no object has rows for them yet.
     fn members(&self, touched: &BTreeSet<TupleKey>) -> Result<Vec<Node>, Error> {
-        let (sets, mut there, mut gone, mut filled) = (self.sets(), Vec::new(), Vec::new(), HashSet::new());
+        let sets = self.sets();
+        let mut there = Vec::new();
+        let mut gone = Vec::new();
+        let mut filled = HashSet::new();
         for key in touched.iter().filter(|key| self.is_membership(key)) {
             let qualifiers = self.state.view().lookup(key)?;
             match qualifiers.and_then(|qualifiers| self.membership(&sets, key, &qualifiers)) {

@@ -118,7 +118,9 @@ impl<'s> Sets<'s> {
     /// these only if `open`.
     fn reach(&mut self, start: &Node, open: bool) -> Result<(BTreeMap<String, TimestampMs>, bool), StoreError> {
         let mut best: HashMap<Node, TimestampMs> = HashMap::from([(start.clone(), EVER)]);
-        let (mut queue, mut sets, mut has_open) = (vec![start.clone()], BTreeMap::new(), false);
+        let mut queue = vec![start.clone()];
+        let mut sets = BTreeMap::new();
+        let mut has_open = false;
         while let Some(node) = queue.pop() {
             let until = best[&node];
             let links = self.links(&node)?;

@@ -141,7 +141,8 @@ impl SubjectEvaluator<'_> {
         let id = if id.is_wildcard() { &self.nobody } else { id };
         let subject = SubjectRef::direct(ObjectRef { object_type: subject_type.clone(), object_id: id.clone() });
         let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
-        let (view, budget) = (self.view, Budget::default());
+        let view = self.view;
+        let budget = Budget::default();
         let outcome = check(self.plan, view, object, &shape.member, &subject, &check_context, &budget)?;
         Ok((outcome.decision, outcome.holds_until))
     }

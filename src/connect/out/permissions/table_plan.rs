@@ -142,7 +142,7 @@ impl TablePlans {
                             below.push(((place.0.clone(), name.clone()), Dependent::Same(place.1.clone())));
                         }
                         Rewrite::Arrow { tupleset, target, .. } => {
-                            self.arrow(schema, &place, (tupleset, target), &mut below, &mut met);
+                            self.arrow(schema, &place, tupleset, target, &mut below, &mut met);
                         }
                         Rewrite::Call(call) => {
                             met.everyone = true;
@@ -183,7 +183,8 @@ impl TablePlans {
         &mut self,
         schema: &Schema,
         (object_type, member): &TypeMember,
-        (tupleset, target): (&RelationName, &RelationName),
+        tupleset: &RelationName,
+        target: &RelationName,
         below: &mut Vec<(TypeMember, Dependent)>,
         met: &mut Dependencies,
     ) {
@@ -197,7 +198,9 @@ impl TablePlans {
             };
             let subject_type = allowed.subject.subject_type();
             if schema.member(subject_type.as_str(), target.as_str()).is_some() {
-                let (of, relation, to) = (object_type.clone(), tupleset.clone(), member.clone());
+                let of = object_type.clone();
+                let relation = tupleset.clone();
+                let to = member.clone();
                 let up = Dependent::Named { of, relation, subject_relation, to };
                 below.push(((subject_type.clone(), target.clone()), up));
             }
@@ -278,7 +281,8 @@ fn is_union(rewrite: &Rewrite) -> bool {
 
 /// Whether an object can have `member` on itself without any relationship.
 fn is_own(schema: &Schema, definition: &TypeName, member: &RelationName) -> bool {
-    let (mut seen, mut open) = (HashSet::from([member.clone()]), vec![member.clone()]);
+    let mut seen = HashSet::from([member.clone()]);
+    let mut open = vec![member.clone()];
     while let Some(name) = open.pop() {
         let Some(Member::Permission(permission)) = schema.member(definition.as_str(), name.as_str()) else { continue };
         for leaf in permission.rewrite.leaves() {

@@ -36,7 +36,8 @@ pub fn function_name(shape: &TablePlan) -> String {
 pub(super) fn judge_names(shapes: &[TablePlan]) -> Result<(), String> {
     let names: Vec<String> = shapes.iter().map(function_name).collect();
     for (at, name) in names.iter().enumerate() {
-        let (definition, member) = (&shapes[at].definition, &shapes[at].member);
+        let definition = &shapes[at].definition;
+        let member = &shapes[at].member;
         if name.len() > NAME_BYTES || name == MEMBERS || name == "position" {
             return Err(format!("{definition}#{member} cannot be a table: its name would be too long, or another's"));
         }
@@ -102,7 +103,8 @@ impl Tables {
         let found = home.run(sql, &[vec![Some(home.schema().to_owned())]]).await?;
         for name in found.into_iter().filter_map(|row| row.into_iter().next().flatten()) {
             if !self.names.contains(&name) {
-                let (function, table) = (home.name(&name), table(home, &name));
+                let function = home.name(&name);
+                let table = table(home, &name);
                 home.define(&format!("DROP FUNCTION IF EXISTS {function}(text, bool); DROP TABLE {table}")).await?;
             }
         }
@@ -143,7 +145,8 @@ impl Tables {
         gone: &[(String, String)],
     ) -> Result<(), PostgresError> {
         let table = home.name(MEMBERS);
-        let (subjects, sets) = (there.iter().map(|it| it.subject.as_str()), there.iter().map(|it| it.set.as_str()));
+        let subjects = there.iter().map(|it| it.subject.as_str());
+        let sets = there.iter().map(|it| it.set.as_str());
         let keys = vec![texts(subjects), texts(sets)];
         let conditional = texts(there.iter().map(|it| if it.is_conditional { "t" } else { "f" }));
         let until = times(there.iter().map(|it| it.until));
@@ -159,7 +162,8 @@ impl Tables {
             }
         }
         if !gone.is_empty() {
-            let (sets, subjects) = (gone.iter().map(|(set, _)| set.as_str()), gone.iter().map(|(_, who)| who.as_str()));
+            let sets = gone.iter().map(|(set, _)| set.as_str());
+            let subjects = gone.iter().map(|(_, who)| who.as_str());
             let keys = vec![texts(subjects), texts(sets)];
             let sql =
                 format!("DELETE FROM {table} WHERE (subject, set) IN (SELECT * FROM unnest($1::text[], $2::text[]))");
@@ -197,7 +201,9 @@ impl Tables {
     }
 
     fn judge_size(&self, of: usize) -> Result<(), ConnectorError> {
-        let (name, rows, most) = (&self.names[of], self.rows[of], self.most_rows);
+        let name = &self.names[of];
+        let rows = self.rows[of];
+        let most = self.most_rows;
         if u64::try_from(rows).is_ok_and(|rows| rows > most) {
             return Err(ConnectorError::Setup(format!(
                 "{name} would have more than {most} rows, and stays as it was; raise most_rows, or leave the permission out"

@@ -66,8 +66,10 @@ const HOUR: u64 = 3_600_000;
 
 fn tuple(random: &mut StdRng, now: TimestampMs) -> Tuple {
     let id = |random: &mut StdRng| random.random_range(0..4);
-    let (a, b) = (id(random), id(random));
-    let (group, everyone) = (format!("group:{b}#member"), "user:*".to_owned());
+    let a = id(random);
+    let b = id(random);
+    let group = format!("group:{b}#member");
+    let everyone = "user:*".to_owned();
     let user = format!("user:{b}");
     let relation = RELATIONS[random.random_range(0..RELATIONS.len())];
     let choices: Vec<(String, &str)> = match relation {
@@ -137,7 +139,8 @@ impl Tables {
     /// The result of the database's SQL function.
     fn has(
         &self,
-        (of, kind): (usize, &TableKind),
+        of: usize,
+        kind: &TableKind,
         object: &str,
         subject: &str,
         conditional: bool,
@@ -172,11 +175,13 @@ fn compare(state: &PartialReplicaState, shapes: &TablePlans, tables: &Tables, se
             for later in [0, HOUR + HOUR / 2, 2 * HOUR + HOUR / 2] {
                 let now = TimestampMs(state.now().0 + later);
                 let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
-                let (plan, view, budget) = (state.plan(), state.view(), Budget::default());
+                let plan = state.plan();
+                let view = state.view();
+                let budget = Budget::default();
                 let checked = check(plan, view, &resource, &shape.member, &of_subject, &check_context, &budget);
                 let decision = checked.expect("it can be decided").decision;
                 let said = [false, true]
-                    .map(|conditional| tables.has((of, &shape.kind), &object.to_string(), &subject, conditional, now));
+                    .map(|conditional| tables.has(of, &shape.kind, &object.to_string(), &subject, conditional, now));
                 let expected = [decision == Decision::Allowed, decision != Decision::Denied];
                 // For subjects that have the permission only through everyone, conditions are part of the answer for
                 // everyone.
@@ -238,7 +243,8 @@ fn follow(seed: u64) {
         let is_whole = index % 20 == 0;
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, BTreeSet::new()) };
         let mut parts = work(Arc::clone(&state), Arc::clone(&shapes), wanted).expect("there are threads");
-        let (mut seen, mut is_done) = (Default::default(), false);
+        let mut seen = Default::default();
+        let mut is_done = false;
         while let Some(part) = parts.blocking_recv() {
             let part = part.expect("it can be worked out");
             is_done = matches!(part, RowBatch::Done);

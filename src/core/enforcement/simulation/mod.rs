@@ -171,7 +171,8 @@ const SEEDS: usize = 40;
 
 #[test]
 fn no_point_answers_from_before_an_enforced_write() {
-    let (mut enforced, mut given_up) = (0, 0);
+    let mut enforced = 0;
+    let mut given_up = 0;
     let seeds = std::env::var("QUORATE_BARRIER_SEEDS").map_or(SEEDS, |count| count.parse().expect("a number"));
     for seed in 0..seeds as u64 {
         let counts = run(seed);

@@ -79,7 +79,7 @@ impl World {
                 let confirmed = self.hears(who, confirmed);
                 if self.nodes[node].leads_at(self.now).is_some() {
                     self.nodes[node].leases.confirm(who.instance, confirmed);
-                    self.renewal(node, who, (at, number));
+                    self.renewal(node, who, at, number);
                 }
             }
             ToNode::Confirm(confirmed) => {
@@ -101,7 +101,7 @@ impl World {
         self.send(Event::ToPoint(who, ToPoint::Registered(at)));
     }
 
-    fn renewal(&mut self, node: usize, who: ProcessId, (at, number): (u64, u64)) {
+    fn renewal(&mut self, node: usize, who: ProcessId, at: u64, number: u64) {
         self.follow(node);
         let arrived = self.clock_of_node(node);
         // A majority confirms this to the real leader only.

@@ -31,7 +31,8 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(dice: &mut Dice) -> Self {
-        let (pauses, cuts) = (spans(dice), spans(dice));
+        let pauses = spans(dice);
+        let cuts = spans(dice);
         let behind = cuts.iter().map(|cut| cut.start..cut.end + dice.below(3_000 * MS)).collect();
         Self {
             point: EnforcementPoint::new(),
@@ -66,7 +67,8 @@ impl World {
     pub(super) fn start(&mut self, point: usize) {
         let who = ProcessId { point, instance: self.number() };
         // Only a process with a folder of its own knows the one before it.
-        let (now, has_folder) = (self.clock_of_point(point), self.dice.one_in(2));
+        let now = self.clock_of_point(point);
+        let has_folder = self.dice.one_in(2);
         let process = &mut self.processes[point];
         process.after = Some(process.instance).filter(|_| has_folder && process.relay.is_alone(now));
         process.checks.clear();
@@ -163,7 +165,8 @@ impl World {
 
     /// Asks for a lease, or to be registered first.
     fn ask(&mut self, who: ProcessId) {
-        let (now, confirmed) = (self.clock_of_point(who.point), self.confirmed(who.point));
+        let now = self.clock_of_point(who.point);
+        let confirmed = self.confirmed(who.point);
         let process = &self.processes[who.point];
         let what = match process.registered {
             Some(at) => ToNode::Renewal { at, number: process.point.renew(now), confirmed },
@@ -180,7 +183,8 @@ impl World {
     }
 
     fn check(&mut self, who: ProcessId) {
-        let (next, takes) = (MS + self.dice.below(40 * MS), self.dice.below(80 * MS));
+        let next = MS + self.dice.below(40 * MS);
+        let takes = self.dice.below(80 * MS);
         self.after(next, Event::ToPoint(who, ToPoint::Check));
         let now = self.clock_of_point(who.point);
         if let Some(ticket) = self.processes[who.point].point.begin(now) {
@@ -228,7 +232,7 @@ impl World {
             ToNode::Renewal { at, number, confirmed } => {
                 process.relay.confirm(from.instance, confirmed);
                 let granted = process.relay.grant((from.instance, at), process.point.lease_left(now), now);
-                let is_known = process.relay.is_registered((from.instance, at));
+                let is_known = process.relay.is_registered(from.instance, at);
                 granted.map(|lease| ToPoint::Granted(number, lease)).or((!is_known).then_some(ToPoint::Fenced))
             }
             ToNode::Confirm(confirmed) | ToNode::DecidesBy(confirmed) => {

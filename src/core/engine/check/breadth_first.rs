@@ -73,7 +73,9 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
         self.search.leads.clear();
         self.knowledge.memo.deny(root);
         self.search.steps.push(Visited { node: root, from: None });
-        let (mut next, mut followed, mut looked) = (0, 0, 1);
+        let mut next = 0;
+        let mut followed = 0;
+        let mut looked = 1;
         while next < self.search.steps.len() {
             while let Some(step) = self.search.steps.get(next).copied() {
                 if self.step(next, step.node)? {
@@ -125,7 +127,8 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
                 for edge in edges {
                     match edge {
                         Edge::Member(member) => {
-                            let (knowledge, steps) = (&mut *self.knowledge, &mut self.search.steps);
+                            let knowledge = &mut *self.knowledge;
+                            let steps = &mut self.search.steps;
                             if queue(knowledge, steps, at, Some(node.beside(*member))).is_break() {
                                 return Ok(true);
                             }
@@ -143,8 +146,11 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
 
     /// Queues the nodes that `lead` leads to. Returns whether the subject is known to have one of them.
     fn follow(&mut self, lead: FrontierEdge<'a>) -> Result<bool, CheckError> {
-        let (knowledge, steps, at) = (&mut *self.knowledge, &mut self.search.steps, lead.at);
-        let (node, reach) = (steps[at].node, knowledge.reach);
+        let knowledge = &mut *self.knowledge;
+        let steps = &mut self.search.steps;
+        let at = lead.at;
+        let node = steps[at].node;
+        let reach = knowledge.reach;
         let mut found = ControlFlow::Continue(());
         let mut visit = |way: TupleEdge<'_>| {
             found = queue(knowledge, steps, at, way.open());

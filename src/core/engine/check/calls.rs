@@ -57,7 +57,8 @@ impl Evaluation<'_> {
     }
 
     fn run_call(&mut self, call: &CallPlan, at: Node) -> Result<CallResult, CheckError> {
-        let (mut values, mut invalid) = (SmallVec::<[Option<ArgumentValue>; 4]>::new(), None);
+        let mut values = SmallVec::<[Option<ArgumentValue>; 4]>::new();
+        let mut invalid = None;
         for operand in &call.operands {
             let value = match self.operand(operand, at)? {
                 OperandValue::Known(value) => Some(value),
@@ -140,11 +141,14 @@ impl Reader<'_> {
         of: AttributeType,
     ) -> Result<Option<ArgumentValue>, CheckError> {
         let most = if of.is_set { limits::VALUES_PER_SET } else { 1 };
-        let (now, meter) = (self.conditions.now(), &mut self.meter);
-        let (mut values, mut is_usable) = (SmallVec::<[ArgumentValue; 1]>::new(), true);
+        let now = self.conditions.now();
+        let meter = &mut self.meter;
+        let mut values = SmallVec::<[ArgumentValue; 1]>::new();
+        let mut is_usable = true;
         // The look-up counts, and then each row but the one that it finds.
         meter.read()?;
-        let (mut end, mut is_first) = (Ok(()), true);
+        let mut end = Ok(());
+        let mut is_first = true;
         self.view.subjects(holder, name, &mut |row| {
             if !std::mem::take(&mut is_first) {
                 end = meter.read();
@@ -208,12 +212,13 @@ impl Evaluation<'_> {
         at: Node,
         builder: &mut ExplanationBuilder,
     ) -> Result<(Vec<Step>, Option<Condition>), CheckError> {
-        let (mut steps, mut values) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut values = Vec::new();
         for read in call.call.attributes() {
             let typed = call.operands.iter().find(|it| matches!(it, Operand::Attribute(other, _) if other == read));
             let Some(operand @ Operand::Attribute(_, of)) = typed else { continue };
             let is_usable = matches!(self.operand(operand, at)?, OperandValue::Known(_));
-            let stored = self.stored_values((read, *of), at, &mut steps, builder)?;
+            let stored = self.stored_values(read, *of, at, &mut steps, builder)?;
             values.push(match (stored.len(), stored.join(", ")) {
                 (0, _) => format!("{read} is not stored"),
                 (_, all) if is_usable && of.is_set => format!("{read} is [{all}]"),
@@ -255,7 +260,8 @@ impl Evaluation<'_> {
     /// Adds a step for each relationship of an attribute, and returns their values as people write them.
     fn stored_values(
         &mut self,
-        (read, of): (&AttributeRef, AttributeType),
+        read: &AttributeRef,
+        of: AttributeType,
         at: Node,
         steps: &mut Vec<Step>,
         builder: &mut ExplanationBuilder,
@@ -271,7 +277,8 @@ impl Evaluation<'_> {
             relation: Some(read.name.clone()),
             ..TupleFilter::default()
         };
-        let (now, mut values) = (self.reader.conditions.now(), Vec::new());
+        let now = self.reader.conditions.now();
+        let mut values = Vec::new();
         // A page has room for more values than a set.
         for row in self.page(&filter, None)?.into_iter().filter(|row| !row.tuple.qualifiers.expired(now)) {
             let subject = &row.tuple.key.subject;

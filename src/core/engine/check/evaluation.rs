@@ -46,7 +46,8 @@ impl<'a> Evaluation<'a> {
         kind: SubjectKind,
         conditions: QualifierEvaluator<'a>,
     ) -> Self {
-        let (meter, reach) = (Meter::new(Budget::default()), plan.reach(kind));
+        let meter = Meter::new(Budget::default());
+        let reach = plan.reach(kind);
         let objects = ObjectInterner::of(&subject.object.object_id);
         let subject = Subject::new(plan, subject, kind, ObjectIx::FIRST);
         Self {
@@ -110,7 +111,9 @@ impl<'a> Evaluation<'a> {
     /// A decision with what it cost.
     pub(super) fn outcome(&self, decision: Decision) -> CheckOutcome {
         let meter = &self.reader.meter;
-        let (reads, caveat_steps, evaluated) = (meter.reads, meter.caveat_steps(), meter.evaluated);
+        let reads = meter.reads;
+        let caveat_steps = meter.caveat_steps();
+        let evaluated = meter.evaluated;
         CheckOutcome { decision, reads, caveat_steps, evaluated, holds_until: self.reader.conditions.next_expiry() }
     }
 
@@ -186,7 +189,8 @@ impl<'a> Evaluation<'a> {
             return Ok(true);
         }
         let begin = self.pending.len();
-        let (knowledge, pending) = (&mut self.knowledge, &mut self.pending);
+        let knowledge = &mut self.knowledge;
+        let pending = &mut self.pending;
         let mut found = false;
         let reach = knowledge.reach;
         self.reader.usersets(node, relation, reach, &mut |way| {
@@ -272,7 +276,8 @@ impl<'a> Evaluation<'a> {
 
     fn any_hop(&mut self, arrow: &'a Arrow, at: Node) -> Result<bool, CheckError> {
         let begin = self.pending.len();
-        let (knowledge, pending) = (&mut self.knowledge, &mut self.pending);
+        let knowledge = &mut self.knowledge;
+        let pending = &mut self.pending;
         let mut found = false;
         self.reader.hops(arrow, at, &mut |way| {
             match way.open().map(|next| (next, knowledge.settled(next))) {
@@ -291,8 +296,10 @@ impl<'a> Evaluation<'a> {
     /// ignored.
     fn all_hops(&mut self, arrow: &'a Arrow, at: Node) -> Result<bool, CheckError> {
         let begin = self.pending.len();
-        let (knowledge, pending) = (&mut self.knowledge, &mut self.pending);
-        let (mut some, mut missing) = (false, false);
+        let knowledge = &mut self.knowledge;
+        let pending = &mut self.pending;
+        let mut some = false;
+        let mut missing = false;
         self.reader.hops(arrow, at, &mut |way| {
             some = true;
             match way.open().map(|next| (next, knowledge.settled(next))) {

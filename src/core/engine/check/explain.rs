@@ -214,7 +214,7 @@ impl<'a> Evaluation<'a> {
                 let parts: Vec<Part<'a>> = operands.iter().map(Part::Expr).collect();
                 self.steps_of_parts(&parts, at, PartSelection::of_all(whole), " && ", builder)
             }
-            Expr::Exclusion(sides) => self.steps_of_exclusion((&sides.0, &sides.1), at, whole, builder),
+            Expr::Exclusion(sides) => self.steps_of_exclusion(&sides.0, &sides.1, at, whole, builder),
         }
     }
 
@@ -288,7 +288,8 @@ impl<'a> Evaluation<'a> {
 
     fn steps_of_exclusion(
         &mut self,
-        (left, right): (&'a Expr, &'a Expr),
+        left: &'a Expr,
+        right: &'a Expr,
         at: Node,
         whole: Verdict,
         builder: &mut ExplanationBuilder,
@@ -321,7 +322,8 @@ impl<'a> Evaluation<'a> {
                 return Ok(shown.condition(" || "));
             }
         }
-        let (plan, reach) = (self.reader.plan, self.knowledge.reach);
+        let plan = self.reader.plan;
+        let reach = self.knowledge.reach;
         for userset in relation.usersets.iter().filter(|userset| reach.contains(userset.member)) {
             let subjects = SubjectFilter {
                 subject_type: plan.type_name(userset.object_type).clone(),
@@ -621,7 +623,8 @@ impl<'a> Evaluation<'a> {
 
     /// Whether an arrow leads to something that is known to be allowed, and to something that is not.
     fn hops_known(&mut self, arrow: &'a Arrow, at: Node, rank: u64) -> Result<(bool, bool), CheckError> {
-        let (mut some, mut missing) = (false, false);
+        let mut some = false;
+        let mut missing = false;
         let knowledge = &self.knowledge;
         self.reader.hops(arrow, at, &mut |way| {
             let known =

@@ -54,7 +54,8 @@ fn mark(verdict: Verdict) -> char {
 }
 
 fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
-    let (indent, mark) = ("  ".repeat(depth), mark(proof.verdict));
+    let indent = "  ".repeat(depth);
+    let mark = mark(proof.verdict);
     write!(text, "{indent}{prefix}{mark} {}#{}", proof.resource, proof.permission).unwrap();
     if proof.shown_before {
         text.push_str(" (above)");
@@ -64,9 +65,11 @@ fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
     }
     text.push('\n');
     for step in &proof.steps {
-        let (mut depth, prefix) = (depth + 1, if step.excluded { "not " } else { "" });
+        let mut depth = depth + 1;
+        let prefix = if step.excluded { "not " } else { "" };
         if let Some(tuple) = &step.tuple {
-            let (indent, mark) = ("  ".repeat(depth), self::mark(tuple.verdict));
+            let indent = "  ".repeat(depth);
+            let mark = self::mark(tuple.verdict);
             let expired = if tuple.expired { " expired" } else { "" };
             writeln!(text, "{indent}{prefix}{mark} {} @{}{expired}", tuple.key, tuple.written_at).unwrap();
             depth += 1;
@@ -251,7 +254,8 @@ fn what_hangs_on_a_parameter_says_so_however_little_room_there_is() {
     };
     for nodes in 1..30 {
         for bytes in [0, 100, 400, 700, 1000, 1 << 20] {
-            let (now, room) = (bench.check_context.now, ExplanationLimits { nodes, bytes });
+            let now = bench.check_context.now;
+            let room = ExplanationLimits { nodes, bytes };
             let explanation =
                 explain(&bench.plan, &*bench.view, &item, now, &bench.check_context.suspended, &bench.budget, room)
                     .unwrap()

@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
         let mut named = NamedObjects::default();
         for (side, reference) in named.iter_mut().zip(self.own_subjects(relation, subject)) {
             if let Some(reference) = reference
-                && !self.objects_of((member, relation), reference, most, side)?
+                && !self.objects_of(member, relation, reference, most, side)?
             {
                 return Ok(());
             }
@@ -118,7 +118,8 @@ impl<'a> Reader<'a> {
     /// after about `most` rows, or [`MAX_CONTEXT_BYTES`] of contexts.
     fn objects_of(
         &mut self,
-        (member, relation): (MemberId, &RelationPlan),
+        member: MemberId,
+        relation: &RelationPlan,
         subject: &SubjectRef,
         most: usize,
         into: &mut HashMap<ObjectIx, Qualifiers>,
@@ -132,7 +133,9 @@ impl<'a> Reader<'a> {
             subject: Some(SubjectFilter::exactly(subject)),
             traits: None,
         };
-        let (view, objects, meter) = (self.view, &mut self.objects, &mut self.meter);
+        let view = self.view;
+        let objects = &mut self.objects;
+        let meter = &mut self.meter;
         let mut end = Ok(());
         let mut bytes = 0;
         let all = view.scan_if_few(&filter, most, &mut |row| {
@@ -283,7 +286,10 @@ impl<'a> Reader<'a> {
     fn rows(&mut self, node: Node, read_row: &mut ReadRow<'_>) -> Result<ControlFlow<()>, CheckError> {
         let resource = self.resource(node);
         let relation = &self.plan.member(node.member).name;
-        let (view, objects, conditions, meter) = (self.view, &mut self.objects, &mut self.conditions, &mut self.meter);
+        let view = self.view;
+        let objects = &mut self.objects;
+        let conditions = &mut self.conditions;
+        let meter = &mut self.meter;
         let mut end = Ok(ControlFlow::Continue(()));
         view.subjects(&resource, relation, &mut |row| {
             end = meter.read().and_then(|()| read_row(objects, conditions, meter, row));
@@ -306,7 +312,10 @@ impl<'a> Reader<'a> {
         let resource = self.resource(node);
         let relation = &self.plan.member(node.member).name;
         let subject_type = self.plan.type_name(subject_type);
-        let (view, objects, conditions, meter) = (self.view, &mut self.objects, &mut self.conditions, &mut self.meter);
+        let view = self.view;
+        let objects = &mut self.objects;
+        let conditions = &mut self.conditions;
+        let meter = &mut self.meter;
         let mut end = Ok(ControlFlow::Continue(()));
         view.subjects_of_type(&resource, relation, subject_type, &mut |row| {
             end = meter.read().and_then(|()| read_row(objects, conditions, meter, row));

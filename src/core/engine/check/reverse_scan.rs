@@ -110,7 +110,8 @@ pub(super) fn first_held(
         relations.filter(|relation| knowledge.reach.contains(**relation)).map(move |relation| node.beside(*relation))
     };
     // Several members of one object may depend on the same relation.
-    let (mut counted, mut wanted) = (HashSet::with_capacity(waiting.len()), BTreeMap::<MemberId, usize>::new());
+    let mut counted = HashSet::with_capacity(waiting.len());
+    let mut wanted = BTreeMap::<MemberId, usize>::new();
     for node in waiting.clone().flat_map(suffices) {
         if counted.insert((node.member, node.object)) {
             *wanted.entry(node.member).or_default() += 1;
@@ -142,7 +143,8 @@ mod tests {
         let bench = Fixture::new(groups(), &[]);
         let relation = member(&bench.plan, &type_name("group"), &relation_name("member")).unwrap();
         let mut held = ReverseScans::default();
-        let (mut waiting, mut read) = (0, 0);
+        let mut waiting = 0;
+        let mut read = 0;
         for more in [1, 1, 3, 8, 1, 40, 200, 1000, 3000, 9000, 100_000] {
             waiting += more;
             let rows = held.await_more(relation, more).unwrap_or(0);

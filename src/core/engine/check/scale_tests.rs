@@ -176,7 +176,8 @@ fn a_long_chain_of_permissions_is_planned_link_by_link() {
     let length = 10_000;
     let mut schema = SchemaText::with_users().definition("doc");
     for n in 0..length {
-        let (own, next) = (format!("own{n}"), format!("can{}", n + 1));
+        let own = format!("own{n}");
+        let next = format!("can{}", n + 1);
         schema = schema.relation(&own, "user").permission(&format!("can{n}"), or([computed(&own), computed(&next)]));
     }
     let schema = schema.relation(&format!("can{length}"), "user").done();

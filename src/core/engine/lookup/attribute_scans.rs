@@ -16,7 +16,8 @@ use crate::schema::AttributeHolder;
 /// none. Refuses a call that can hold on objects that no index finds.
 pub(super) fn of_objects(
     plan: &Plan,
-    (member, call): (MemberId, &CallPlan),
+    member: MemberId,
+    call: &CallPlan,
     checks: &mut SubjectChecks<'_>,
     spent: &mut LookupMeter,
 ) -> Result<Option<Scan>, LookupError> {
@@ -54,7 +55,8 @@ pub(super) fn of_objects(
 /// subject without attributes.
 pub(super) fn of_subjects(
     plan: &Plan,
-    (call, at): (&CallPlan, (MemberId, &ObjectId)),
+    call: &CallPlan,
+    at: (MemberId, &ObjectId),
     subject_type: TypeId,
     checks: &mut SubjectChecks<'_>,
     spent: &mut LookupMeter,

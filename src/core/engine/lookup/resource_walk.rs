@@ -138,13 +138,14 @@ impl ResourceWalk {
     ) -> Result<bool, LookupError> {
         if std::mem::take(&mut self.has_calls_left) {
             for (to, call) in self.backward.calls() {
-                let scan = attribute_scans::of_objects(plan, (*to, call.as_ref()), checks, spent)?;
+                let scan = attribute_scans::of_objects(plan, *to, call.as_ref(), checks, spent)?;
                 self.ways.extend(scan.map(|scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER }));
             }
             return Ok(true);
         }
         if let Some(mut way) = self.ways.pop_front() {
-            let (walked_at, relation) = (self.walked_at, way.scan.relation());
+            let walked_at = self.walked_at;
+            let relation = way.scan.relation();
             let more = way.scan.piece(view, spent, &mut |row| {
                 if !plan.is_there(relation, &row.tuple) {
                     return Ok(());

@@ -152,7 +152,8 @@ fn what_is_granted_for_a_while_is_found_without_a_check() {
 /// Documents share the folders above them: what these depend on is not collected for each document.
 #[test]
 fn conditions_above_many_documents_are_collected_once() {
-    let (length, count) = (200, 1_000);
+    let length = 200;
+    let count = 1_000;
     let schema = SchemaText::with_users()
         .caveat("ca", "aa", "aa")
         .definition("folder")

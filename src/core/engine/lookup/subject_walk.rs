@@ -177,7 +177,8 @@ impl SubjectWalk {
         spent: &mut LookupMeter,
     ) -> Result<bool, LookupError> {
         if let Some(mut way) = self.ways.pop_front() {
-            let (walked_at, relation) = (self.walked_at, way.scan.relation());
+            let walked_at = self.walked_at;
+            let relation = way.scan.relation();
             let more = way.scan.piece(view, spent, &mut |row| {
                 if !plan.is_there(relation, &row.tuple) {
                     return Ok(());
@@ -394,7 +395,7 @@ impl SubjectWalk {
     ) -> Result<(), LookupError> {
         let SubjectKind::Object(subject_type) = self.goal.kind else { return Ok(()) };
         let at = (at.member, &at.object);
-        for scan in attribute_scans::of_subjects(with.plan, (call, at), subject_type, with.unnamed, with.spent)? {
+        for scan in attribute_scans::of_subjects(with.plan, call, at, subject_type, with.unnamed, with.spent)? {
             if self.attribute_scans.insert(scan.filter().clone()) {
                 self.ways.push_back(PendingScan { scan, rows: Rows::Holders, status: status.doubtful() });
             }

@@ -107,7 +107,8 @@ impl SubjectLookup {
         let kind = kind(plan, &everyone)?;
         let object = question.resource.object_id.clone();
         let walk = SubjectWalk::new(plan, wanted, &object, kind, check_context.now);
-        let (spent, met) = (LookupMeter::new(bounds), HashMap::new());
+        let spent = LookupMeter::new(bounds);
+        let met = HashMap::new();
         Ok(Self {
             wanted,
             object,

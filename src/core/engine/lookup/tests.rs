@@ -23,7 +23,8 @@ fn resource_lookup(
     bench: &Fixture,
     question: &str,
     check_context: &CheckContext,
-    (walked_at, position): (u64, u64),
+    walked_at: u64,
+    position: u64,
     bounds: LookupBudget,
 ) -> Result<ResourceLookup, LookupError> {
     let (left, asked) = question.split_once('@').unwrap();
@@ -42,7 +43,7 @@ pub(super) fn all_resources(
     bounds: LookupBudget,
 ) -> Result<Vec<FoundResource>, LookupError> {
     let now = bench.check_context.now.0;
-    let mut lookup = resource_lookup(bench, question, &bench.check_context, (now, 0), bounds)?;
+    let mut lookup = resource_lookup(bench, question, &bench.check_context, now, 0, bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX)? {
         all.extend(batch);
@@ -162,7 +163,7 @@ fn pages_do_not_shift_when_a_relationship_expires_between_them() {
     let page = |now: u64, position: u64| {
         let check_context = CheckContext { now: TimestampMs(now), ..CheckContext::default() };
         let lookup =
-            resource_lookup(&bench, "doc#pub@user:tom", &check_context, (100, position), LookupBudget::default());
+            resource_lookup(&bench, "doc#pub@user:tom", &check_context, 100, position, LookupBudget::default());
         lookup.unwrap().next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX).unwrap().unwrap()
     };
     let ids = |page: &[FoundResource]| page.iter().map(|found| found.id.to_string()).collect::<Vec<_>>().join(" ");
@@ -293,9 +294,10 @@ fn what_expires_between_two_batches_is_not_given() {
     ]);
     let bench = bench.under(100, "{}");
     let at = |now| BatchContext { now: TimestampMs(now), waiter: CancelToken::default() };
-    let (plan, view) = (&bench.plan, &*bench.view);
+    let plan = &bench.plan;
+    let view = &*bench.view;
     let mut lookup =
-        resource_lookup(&bench, "doc#pub@user:tom", &bench.check_context, (100, 0), LookupBudget::default()).unwrap();
+        resource_lookup(&bench, "doc#pub@user:tom", &bench.check_context, 100, 0, LookupBudget::default()).unwrap();
     let mut next = |now| {
         let batch = lookup.next_batch(plan, view, &at(now), 1).unwrap();
         batch.map(|found| found.iter().map(|found| found.id.to_string()).collect::<Vec<_>>().join(" "))
@@ -313,7 +315,8 @@ fn what_expires_between_two_batches_is_not_given() {
     let everyone = |times: &[u64]| {
         let bounds = LookupBudget { batch_reads: 1, ..LookupBudget::default() };
         let mut lookup = SubjectLookup::new(plan, question(), bench.check_context.clone(), bounds).unwrap();
-        let (mut all, mut times) = (Vec::new(), times.iter().copied());
+        let mut all = Vec::new();
+        let mut times = times.iter().copied();
         let mut now = times.next().unwrap();
         while let Some(batch) = lookup.next_batch(plan, view, &at(now)).unwrap() {
             all.extend(batch.into_iter().map(|found| {
@@ -343,8 +346,10 @@ fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
     let late = CancelToken::until(Instant::now());
     for waiter in [gone, late] {
         let turn = BatchContext { waiter, ..BatchContext::default() };
-        let (plan, view, bounds) = (&bench.plan, &*bench.view, LookupBudget::default());
-        let resources = resource_lookup(&bench, "group#member@user:tom", &bench.check_context, (0, 0), bounds)
+        let plan = &bench.plan;
+        let view = &*bench.view;
+        let bounds = LookupBudget::default();
+        let resources = resource_lookup(&bench, "group#member@user:tom", &bench.check_context, 0, 0, bounds)
             .unwrap()
             .next_batch(plan, view, &turn, usize::MAX);
         assert!(matches!(resources, Err(LookupError::Check(CheckError::GivenUp))));
@@ -367,12 +372,14 @@ fn a_brief_batch_is_the_beginning_of_the_whole_and_often_all_of_it() {
             .flat_map(|n| [format!("group:g{n}#member@user:tom"), format!("group:big#member@user:u{n}")])
             .collect();
         let bench = Fixture::large(groups(), tuples);
-        let (plan, view, turn) = (&bench.plan, &*bench.view, BatchContext::default());
+        let plan = &bench.plan;
+        let view = &*bench.view;
+        let turn = BatchContext::default();
         let brief_until = Some(Instant::now() + Duration::from_secs(60));
         let bounds = LookupBudget { brief_until, ..LookupBudget::default() };
 
         let question = "group#member@user:tom";
-        let mut lookup = resource_lookup(&bench, question, &bench.check_context, (0, 0), bounds).unwrap();
+        let mut lookup = resource_lookup(&bench, question, &bench.check_context, 0, 0, bounds).unwrap();
         let mut found = lookup.next_batch(plan, view, &turn, usize::MAX).unwrap().unwrap_or_default();
         assert_eq!(lookup.is_over(), count < 100, "{count}");
         while !lookup.is_over() {

@@ -150,7 +150,8 @@ pub(super) enum Lead {
 /// all begin as the best, and get worse until nothing changes.
 pub(super) fn put_leaders_first(members: &mut [Member], dependents: &[Vec<MemberId>]) {
     let mut leads = vec![Lead::Relation; members.len()];
-    let (mut queue, mut is_queued): (Vec<usize>, _) = ((0..members.len()).collect(), vec![true; members.len()]);
+    let mut queue: Vec<usize> = (0..members.len()).collect();
+    let mut is_queued = vec![true; members.len()];
     while let Some(index) = queue.pop() {
         is_queued[index] = false;
         let lead = match &members[index].body {

@@ -42,7 +42,8 @@ impl Plan {
     }
 
     fn compile(schema: Arc<Schema>, beside: Option<InactiveVersionMembers<'_>>) -> Self {
-        let (has_calls, is_beside) = (schema.has_calls(), beside.is_some());
+        let has_calls = schema.has_calls();
+        let is_beside = beside.is_some();
         let names = Names::of(&schema, beside, has_calls || is_beside);
         let sides: &[Polarity] =
             if names.twins > 0 { &[Polarity::Gives, Polarity::TakesAway] } else { &[Polarity::Gives] };
@@ -51,7 +52,7 @@ impl Plan {
             for definition in schema.definitions.values() {
                 let type_id = names.type_id(&definition.name);
                 members.extend(definition.members.iter().map(|(name, member)| {
-                    let body = names.body(&schema, (&definition.name, name), member, *side);
+                    let body = names.body(&schema, &definition.name, name, member, *side);
                     uncompared(type_id, definition.name.clone(), name.clone(), body)
                 }));
             }
@@ -75,7 +76,8 @@ impl Plan {
             put_leaders_first(&mut members, &dependents);
         }
         let unnamed = has_calls.then(|| unnamed(&members, &dependents));
-        let (impure, circular) = (impure(&members, &dependents), circular(&members, &dependents));
+        let impure = impure(&members, &dependents);
+        let circular = circular(&members, &dependents);
         let ids = || (0..members.len() as u32).map(MemberId);
         let relations: Vec<Box<[MemberId]>> = ids().map(|id| sufficient(&members, id)).collect();
         let members = ids()
@@ -106,7 +108,9 @@ const MAX_SUFFICIENT_RELATIONS: usize = 8;
 
 /// Relations of the same object that suffice for `member`: the nearest, if there are many.
 fn sufficient(members: &[Member], member: MemberId) -> Box<[MemberId]> {
-    let (mut relations, mut seen, mut next) = (Vec::new(), vec![member], 0);
+    let mut relations = Vec::new();
+    let mut seen = vec![member];
+    let mut next = 0;
     while let Some(id) = seen.get(next).copied().filter(|_| relations.len() < MAX_SUFFICIENT_RELATIONS) {
         next += 1;
         let mut follow = |edge: &Edge| {
@@ -197,7 +201,8 @@ impl<'a> Names<'a> {
     fn body(
         &self,
         schema: &Schema,
-        (object_type, name): (&TypeName, &RelationName),
+        object_type: &TypeName,
+        name: &RelationName,
         member: &schema::Member,
         side: Polarity,
     ) -> Body {
@@ -214,7 +219,7 @@ impl<'a> Names<'a> {
                     return into_body(rewrite);
                 };
                 let relation = self.relation(&[], stored, side);
-                let relation = beside.stored_relation(self.type_id(object_type), (object_type, name), relation);
+                let relation = beside.stored_relation(self.type_id(object_type), object_type, name, relation);
                 into_body(union(vec![rewrite, Expr::Edge(Edge::Member(relation))]))
             }
         }
@@ -229,7 +234,8 @@ impl<'a> Names<'a> {
         }
         let more = if side == Polarity::TakesAway { stored } else { &[] };
         // A kind can be in the list more than once, with different traits.
-        let (mut direct, mut usersets) = (HashSet::new(), HashSet::new());
+        let mut direct = HashSet::new();
+        let mut usersets = HashSet::new();
         for allowed in accepted.iter().chain(more) {
             let known = self.type_ids.get(allowed.subject.subject_type()).copied();
             match (&allowed.subject, known) {
@@ -287,7 +293,7 @@ impl<'a> Names<'a> {
             }
             Rewrite::Computed(name) => Expr::Edge(Edge::Member(self.member_id(self.type_id(object_type), name, side))),
             Rewrite::Arrow { tupleset, target, kind } => {
-                let arrow = self.arrow(schema, object_type, (tupleset, target), side);
+                let arrow = self.arrow(schema, object_type, tupleset, target, side);
                 // If no type on the left has the target, nobody has it on any object, or on all.
                 match kind {
                     _ if arrow.hops.iter().all(|hop| hop.target.is_none()) => Expr::Nil,
@@ -311,7 +317,8 @@ impl<'a> Names<'a> {
         &self,
         schema: &Schema,
         object_type: &TypeName,
-        (tupleset, target): (&RelationName, &RelationName),
+        tupleset: &RelationName,
+        target: &RelationName,
         side: Polarity,
     ) -> Arrow {
         let Some(schema::Member::Relation(relation)) = schema.member(object_type.as_str(), tupleset.as_str()) else {

@@ -66,7 +66,8 @@ impl<'a> InactiveVersionMembers<'a> {
         }
         let named = schema.definitions.values().map(|definition| definition.members.len()).sum::<usize>();
         let members = named + schema.written_permissions().count();
-        let (types, members) = (schema.definitions.len() as u32, members as u32);
+        let types = schema.definitions.len() as u32;
+        let members = members as u32;
         Some(Self { current, types, members, more: RefCell::default() })
     }
 
@@ -98,10 +99,12 @@ impl<'a> InactiveVersionMembers<'a> {
     pub(super) fn stored_relation(
         &self,
         type_id: TypeId,
-        (object_type, name): (&TypeName, &RelationName),
+        object_type: &TypeName,
+        name: &RelationName,
         plan: RelationPlan,
     ) -> MemberId {
-        let (object_type, name) = (object_type.clone(), name.clone());
+        let object_type = object_type.clone();
+        let name = name.clone();
         self.add(ExtraMember { type_id, object_type, name, body: Body::Relation(plan) })
     }
 

@@ -93,7 +93,8 @@ fn lent(view: &dyn TupleReader, filter: &TupleFilter, after: Option<&TupleKey>) 
 
 /// The same, a few rows at a time.
 fn in_pieces(view: &dyn TupleReader, filter: &TupleFilter, rows: usize) -> Vec<TupleRow> {
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let visit = &mut |row| {
             found.push(row);
@@ -147,7 +148,8 @@ fn filters(TupleKey { resource, relation, subject }: &TupleKey) -> Vec<(TupleFil
 fn agree(graph: &GraphView, scope: &RelationSet, store: &MemoryStore) {
     let model = store.read(STORE, graph.revision()).unwrap();
     let universe = universe();
-    let (mut asked, mut aims) = (BTreeSet::new(), BTreeMap::new());
+    let mut asked = BTreeSet::new();
+    let mut aims = BTreeMap::new();
     for (number, key) in universe.iter().enumerate() {
         let is_held = scope.holds(&key.resource.object_type, &key.relation);
         match graph.lookup(key) {
@@ -196,8 +198,12 @@ proptest! {
     /// Compares views when they are made, and again after all writes.
     #[test]
     fn a_view_says_what_the_store_says(history in history(), scope in scope(), fill in 0..4_usize, pack in any::<bool>()) {
-        let (store, mut fed, universe) = (MemoryStore::new(), Fed::new(scope.clone()), universe());
-        let (mut at, mut views, mut firsts) = (1, Vec::new(), None);
+        let store = MemoryStore::new();
+let mut fed = Fed::new(scope.clone());
+let universe = universe();
+        let mut at = 1;
+let mut views = Vec::new();
+let mut firsts = None;
         for (number, writes) in history.iter().enumerate() {
             let mut batch = store.batch();
             let before = at;

@@ -20,7 +20,9 @@ fn readers_see_whole_revisions_while_the_writer_goes_on() {
         fed.writer.put(rev(1), &plain(&member(1, who))).unwrap();
     }
     fed.publish(rev(1));
-    let (graph, reached, is_over) = (fed.writer.graph(), fed.reached.clone(), AtomicBool::new(false));
+    let graph = fed.writer.graph();
+    let reached = fed.reached.clone();
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let read = || {
             let mut seen = 0;

@@ -54,7 +54,9 @@ fn a_graph_without_a_writer_holds_nothing() {
     let mut fed = Fed::new(RelationSet::all());
     fed.writer.put(rev(1), &plain("doc:a#viewer@user:eve")).unwrap();
     fed.publish(rev(1));
-    let (graph, view, Fed { writer, reached }) = (fed.writer.graph(), fed.view(rev(1)), fed);
+    let graph = fed.writer.graph();
+    let view = fed.view(rev(1));
+    let Fed { writer, reached } = fed;
     drop(writer);
     reached.advance(rev(2));
     for index in [1, 2] {
@@ -78,8 +80,9 @@ fn who_has_no_room_begins_anew_without_the_largest_relation() {
         fed.publish(rev(1));
         fed
     };
-    let (viewer, parent, member) =
-        (key("doc:d1#viewer@user:u1"), key("doc:d70#parent@doc:d0"), key("team:t1#member@user:u1"));
+    let viewer = key("doc:d1#viewer@user:u1");
+    let parent = key("doc:d70#parent@doc:d0");
+    let member = key("team:t1#member@user:u1");
     let mut scope = Some(RelationSet::all());
     let mut held = Vec::new();
     while let Some(next) = scope {
@@ -105,7 +108,8 @@ fn the_context_of_a_caveat_counts_for_as_long_as_it_is_held() {
         fed.writer.put(rev(1), &Tuple { key: key("doc:a#viewer@user:eve"), qualifiers }).unwrap();
         fed.writer.size().bytes
     };
-    let (plain, small) = (bytes_with(None), bytes_with(Some(0)));
+    let plain = bytes_with(None);
+    let small = bytes_with(Some(0));
     assert!(plain < small);
     assert_eq!([20_000, 7].map(|bytes| bytes_with(Some(bytes))), [small + 20_000, small + 7]);
     assert_eq!(bytes_with(None), plain);
@@ -140,7 +144,8 @@ fn all_that_is_held_can_be_visited() {
         expected.insert((format!("{tuple:?}"), rev(u64::from(n) + 1)));
     }
     fed.publish(rev(60));
-    let (view, mut found) = (fed.view(rev(60)), std::collections::BTreeSet::new());
+    let view = fed.view(rev(60));
+    let mut found = std::collections::BTreeSet::new();
     view.all(&mut |row| {
         found.insert((format!("{:?}", row.tuple), row.written_at));
         ControlFlow::Continue(())
@@ -157,7 +162,8 @@ fn all_that_is_held_can_be_visited() {
 #[test]
 fn a_graph_can_hold_less_from_a_state_on() {
     let mut fed = Fed::new(RelationSet::all());
-    let (viewer, banned) = (key("doc:a#viewer@user:eve"), key("doc:a#banned@user:eve"));
+    let viewer = key("doc:a#viewer@user:eve");
+    let banned = key("doc:a#banned@user:eve");
     for text in ["doc:a#viewer@user:eve", "doc:a#banned@user:eve"] {
         fed.writer.put(rev(1), &plain(text)).unwrap();
     }
@@ -166,7 +172,8 @@ fn a_graph_can_hold_less_from_a_state_on() {
         .narrow(rev(2), RelationSet::Only([(viewer.resource.object_type.clone(), viewer.relation.clone())].into()));
     fed.writer.put(rev(2), &plain("doc:b#viewer@user:eve")).unwrap();
     fed.publish(rev(2));
-    let (before, after) = (fed.view(rev(1)), fed.view(rev(2)));
+    let before = fed.view(rev(1));
+    let after = fed.view(rev(2));
     assert!(before.lookup(&banned).unwrap().is_some() && after.lookup(&viewer).unwrap().is_some());
     assert!(matches!(after.lookup(&banned), Err(StoreError::NotInMemory)));
     let mut visited = Vec::new();

@@ -43,8 +43,10 @@ fn seen_by(view: &dyn TupleReader, who: &TupleKey) -> Vec<String> {
 fn wide_groups_stay_in_order_while_they_grow_and_shrink() {
     const COUNT: u64 = 2_000;
     let mut fed = Fed::new(RelationSet::all());
-    let (mut who, mut what) = (BTreeSet::new(), BTreeSet::new());
-    let (wide, eve) = (key("doc:wide#viewer@user:x"), key("doc:x#viewer@user:eve"));
+    let mut who = BTreeSet::new();
+    let mut what = BTreeSet::new();
+    let wide = key("doc:wide#viewer@user:x");
+    let eve = key("doc:x#viewer@user:eve");
     let agree = |fed: &Fed, at: u64, who: &BTreeSet<String>, what: &BTreeSet<String>| {
         let view = fed.view(rev(at));
         assert_eq!(viewers(&view, &wide), who.iter().cloned().collect::<Vec<_>>());
@@ -67,7 +69,8 @@ fn wide_groups_stay_in_order_while_they_grow_and_shrink() {
         }
     }
     fed.publish(rev(at));
-    let (all, full) = (fed.view(rev(at)), fed.writer.size().relationship_bytes);
+    let all = fed.view(rev(at));
+    let full = fed.writer.size().relationship_bytes;
     at += 1;
     for n in mixed(COUNT).filter(|n| n % 10 != 3) {
         let id = format!("n{n}");

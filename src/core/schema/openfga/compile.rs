@@ -36,7 +36,8 @@ impl Model {
         }
         outline.caveats = caveats.keys().map(|name| (name.clone(), String::new())).collect();
         outline.is_model = true;
-        let (strangers, paradox) = (InvalidTuples::Ignored, ExclusionCycle::Denied);
+        let strangers = InvalidTuples::Ignored;
+        let paradox = ExclusionCycle::Denied;
         Ok(Schema { definitions, caveats, everyone: WildcardSubjects::Objects, strangers, paradox, outline })
     }
 

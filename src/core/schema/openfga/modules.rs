@@ -24,7 +24,9 @@ impl Model {
             modules.into_iter().map(|ModuleFile { name, text }| File { name: Some(name), text }).collect();
         let bytes: usize = files.iter().map(|file| file.text.len()).sum();
         if bytes > limits::SCHEMA_BYTES || files.len() > limits::IMPORTED_FILES {
-            let (count, most, files_most) = (files.len(), limits::SCHEMA_BYTES, limits::IMPORTED_FILES);
+            let count = files.len();
+            let most = limits::SCHEMA_BYTES;
+            let files_most = limits::IMPORTED_FILES;
             let message = format!(
                 "the model has {count} modules with {bytes} bytes; the limits are {files_most} modules \
                                    and {most} bytes"

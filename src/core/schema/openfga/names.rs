@@ -61,7 +61,8 @@ impl<'m> Names<'m> {
     }
 
     fn add_relation(&mut self, of: &'m TypeDefinition, relation: &'m Relation) -> Result<(), RuleViolation> {
-        let (type_name, At { value: name, place }) = (of.name.value.as_str(), &relation.name);
+        let type_name = of.name.value.as_str();
+        let At { value: name, place } = &relation.name;
         let refuse = |rule, message: String| Err(RuleViolation::new(rule, *place, message));
         if is_reserved(name) {
             return refuse(ModelRule::ReservedRelation, "a relation cannot be named `self` or `this`".to_owned());

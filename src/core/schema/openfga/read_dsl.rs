@@ -132,7 +132,8 @@ impl Reader<'_> {
         }
         cursor.expect_word("schema")?;
         cursor.blank()?;
-        let (start, version) = (cursor.at, cursor.rest().split([' ', '\t', '\r', '\n']).next().unwrap_or_default());
+        let start = cursor.at;
+        let version = cursor.rest().split([' ', '\t', '\r', '\n']).next().unwrap_or_default();
         let is_version = version.split_once('.').is_some_and(|(major, minor)| {
             [major, minor].iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()))
         });
@@ -345,7 +346,8 @@ impl Reader<'_> {
         self.cursor.expect('{')?;
         let begin = self.cursor.at;
         let Extent { expression, close } = caveat_text::extent(self.cursor.rest()).map_err(|fault| {
-            let (at, mut message) = (begin + fault.offset, of_conditions(fault.message));
+            let at = begin + fault.offset;
+            let mut message = of_conditions(fault.message);
             if self.cursor.has_comment_after(at) {
                 message.push_str("; a comment begins at ` #`, even between quotes");
             }
@@ -358,7 +360,8 @@ impl Reader<'_> {
         self.cursor.at = begin + expression.end;
         let place = self.cursor.since(begin + expression.start);
         self.cursor.at = begin + close + 1;
-        let (name, origin) = (key.value.clone(), Origin { module: self.module.clone(), file: None });
+        let name = key.value.clone();
+        let origin = Origin { module: self.module.clone(), file: None };
         Ok(Condition { key, name, parameters, expression: At { value, place }, origin })
     }
 
@@ -368,7 +371,8 @@ impl Reader<'_> {
         self.cursor.blanks();
         self.cursor.expect(':')?;
         self.cursor.blanks();
-        let (start, rest) = (self.cursor.at, self.cursor.rest());
+        let start = self.cursor.at;
+        let rest = self.cursor.rest();
         let text = &rest[..rest.find([',', ')', '\n']).unwrap_or(rest.len())];
         let of = ParameterType::parse(text).ok().filter(|_| !text.contains("bytes")).ok_or_else(|| {
             let text: String = text.trim_end().chars().take(80).collect();

@@ -19,7 +19,8 @@ pub(super) fn read(text: &str) -> Result<Model, SchemaError> {
         members = inner.members("a model")?;
     }
     let mut schema_version = None;
-    let (mut types, mut conditions) = (Vec::new(), Vec::new());
+    let mut types = Vec::new();
+    let mut conditions = Vec::new();
     for (name, node) in members {
         if is(&name, "schema_version") {
             schema_version = Some(node.text("the version")?);
@@ -176,7 +177,8 @@ fn condition(key: String, node: Node<'_>) -> Result<Condition, SchemaError> {
         Some((_, node)) => origin_of(&node.members("metadata")?)?,
         None => Origin::default(),
     };
-    let (name, expression) = (text_of(&members, "name", node)?.value, text_of(&members, "expression", node)?);
+    let name = text_of(&members, "name", node)?.value;
+    let expression = text_of(&members, "expression", node)?;
     Ok(Condition { key: At { value: key, place: node.place() }, name, parameters, expression, origin })
 }
 

@@ -164,7 +164,8 @@ impl<'t> TextCursor<'t> {
 
     /// Takes a name. `what` says what it names, for errors.
     pub(super) fn name(&mut self, what: &str) -> Result<At<String>, SchemaError> {
-        let (start, word) = (self.at, self.word());
+        let start = self.at;
+        let word = self.word();
         if word.is_empty() {
             return Err(self.unexpected(&format!("the name of {what}")));
         }

@@ -43,7 +43,8 @@ fn write_type(of: &TypeDefinition, is_modular: bool, text: &mut String) -> Resul
     let _ = write!(text, "\ntype {type_name}\n");
     let mut relations: Vec<&Relation> = of.relations.iter().collect();
     relations.sort_by_key(|it| {
-        let (module, file) = (&it.origin.module, &it.origin.file);
+        let module = &it.origin.module;
+        let file = &it.origin.file;
         (is_modular.then_some((module, file)), &it.name.value)
     });
     if !relations.is_empty() {
@@ -148,7 +149,8 @@ fn write_condition(condition: &Condition, text: &mut String) -> Result<(), Unwri
         .into_iter()
         .map(|(name, of)| Ok(format!("{}: {of}", word(&name.value)?)))
         .collect::<Result<_, _>>()?;
-    let (name, expression) = (word(&condition.name)?, &condition.expression.value);
+    let name = word(&condition.name)?;
+    let expression = &condition.expression.value;
     if parameters.is_empty() {
         return Err(Unwritable(format!(
             "condition `{name}` has no parameters, which is only possible in the JSON of a \

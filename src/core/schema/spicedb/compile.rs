@@ -132,7 +132,8 @@ type Partial = (String, Block);
 
 /// Separates the partials, which must be known before all definitions, wherever they stand.
 fn split(text: &str, statements: Vec<Statement>) -> Result<(Vec<Partial>, Vec<Named>), SchemaError> {
-    let (mut partials, mut named) = (Vec::new(), Vec::new());
+    let mut partials = Vec::new();
+    let mut named = Vec::new();
     for Statement { kind, place, lead: _ } in statements {
         match kind {
             StatementKind::Partial(name, block) => partials.push((name, block)),

@@ -93,8 +93,10 @@ impl ParsedFile {
 
 fn read(path: &str, text: &str) -> Result<ParsedFile, ImportError> {
     let file = parse_text(text).map_err(|error| failed(path, error))?;
-    let (mut imports, mut pieces) = (Vec::new(), Vec::new());
-    let (mut line, mut counted) = (1, 0);
+    let mut imports = Vec::new();
+    let mut pieces = Vec::new();
+    let mut line = 1;
+    let mut counted = 0;
     for statement in file.statements {
         match statement.kind {
             StatementKind::Import(target) => imports.push(target),

@@ -28,7 +28,8 @@ pub fn portable(text: &str) -> Result<String, PortabilityError> {
     if file.features.has(Feature::Attributes) {
         return Err(PortabilityError::Attributes(uses_of_attributes(&parse(text)?)));
     }
-    let (mut portable, mut copied) = (String::with_capacity(text.len()), 0);
+    let mut portable = String::with_capacity(text.len());
+    let mut copied = 0;
     for end in file.unterminated {
         portable.push_str(&text[copied..end]);
         // A new line after `...` ends nothing.

@@ -58,7 +58,7 @@ impl<'a> ChangeSet<'a> {
         let found: Vec<Option<Row>> = keys.iter().map(read).collect::<Result<_, StoreError>>()?;
         let mut given: Vec<&Tuple> = others.collect();
         given.extend(found.iter().flatten().flat_map(|row| row.state.given()));
-        ReferenceCounts::fetch(batch, (self.store, &self.state), given.iter().copied())?;
+        ReferenceCounts::fetch(batch, self.store, &self.state, given.iter().copied())?;
         Ok(found)
     }
 
@@ -89,7 +89,8 @@ impl<'a> ChangeSet<'a> {
         if before.is_none() && after.is_none() {
             return;
         }
-        let (round, counts) = (self.state.round, &mut self.state.counts);
+        let round = self.state.round;
+        let counts = &mut self.state.counts;
         let is_unsent = |row: &Row| row.state.is_there() && row.round < round;
         if let Some(row) = &before {
             *counts.of(&row.state) -= 1;
@@ -123,7 +124,8 @@ impl<'a> ChangeSet<'a> {
         stamp: CommandContext<'_>,
         mut report: SourceReport,
     ) -> Result<SourceReport, StoreError> {
-        let (store, number) = (self.store, self.state.number);
+        let store = self.store;
+        let number = self.state.number;
         report.rows = self.rows.len() as u64;
         for (name, before, after) in self.rows {
             let record = after.as_ref().map(Row::encode);
@@ -137,7 +139,8 @@ impl<'a> ChangeSet<'a> {
                 Some(Row { state: RowState::Gone { since }, .. }) => Some(*since),
                 Some(_) | None => None,
             };
-            let (was, is) = (gone(&before), gone(&after));
+            let was = gone(&before);
+            let is = gone(&after);
             if let Some(since) = was.filter(|_| was != is) {
                 batch.put_ledger(store, &LedgerKey::Deleted(number, since, &name).key(), None)?;
             }

@@ -77,7 +77,8 @@ fn judge(state: &SourceState, ingest: &Ingest) -> Option<SourceRefusal> {
         return Some(SourceRefusal::ReconcileDue { reasons: state.reasons.clone() });
     }
     let not_owned = |Tuple { key, .. }: &Tuple| {
-        let (object_type, relation) = (&key.resource.object_type, &key.relation);
+        let object_type = &key.resource.object_type;
+        let relation = &key.relation;
         let owned = state.owned(object_type.as_str(), relation.as_str());
         let missing = || TypeRelation { object_type: object_type.clone(), relation: relation.clone() };
         owned.is_none_or(|owned| owned.leaving).then(missing)
@@ -113,7 +114,8 @@ fn next(state: &SourceState, change: &RowChange, known: Option<&Row>, now: Times
         ) => *since,
         Some(RowState::Applied(_) | RowState::Gone { .. }) | None => now,
     };
-    let (mut content, version) = (change.content.clone(), change.version);
+    let mut content = change.content.clone();
+    let version = change.version;
     let state_of_row = match &change.state {
         RowUpdate::Gives(tuples) => RowState::Applied(tuples.clone()),
         RowUpdate::Gone => {

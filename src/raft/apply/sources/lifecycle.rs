@@ -26,7 +26,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
     ChangeSource { store, source, change }: &ChangeSource,
 ) -> Result<Outcome, StoreError> {
     if let SourceChange::Register { relations } = change {
-        return register(batch, table, stamp, (*store, source), relations);
+        return register(batch, table, stamp, *store, source, relations);
     }
     let Some(mut draft) = ChangeSet::read(batch, *store, source)? else { return Ok(refused(SourceRefusal::Unknown)) };
     let mut report = SourceReport::default();
@@ -51,7 +51,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
             if let Some(refusal) = preconditions::schema(batch, *store, Some(*schema_revision))? {
                 return Ok(Outcome::Refused(refusal));
             }
-            retry(batch, &mut draft, (accepted, handed_back))?;
+            retry(batch, &mut draft, accepted, handed_back)?;
             if *all {
                 draft.state.judged_by = Some(*schema_revision);
             }
@@ -70,7 +70,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
             None
         }
         SourceChange::RemoveStep { rows, others, last } => {
-            return remove(batch, table, draft, stamp, (rows, others, *last));
+            return remove(batch, table, draft, stamp, rows, others, *last);
         }
     };
     match refusal {
@@ -84,7 +84,8 @@ fn register<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     stamp: CommandContext<'_>,
-    (store, source): (StoreId, &SourceName),
+    store: StoreId,
+    source: &SourceName,
     relations: &BTreeSet<TypeRelation>,
 ) -> Result<Outcome, StoreError> {
     for relation in relations {
@@ -104,7 +105,7 @@ fn register<B: StateBatch>(
     }
     let has_changed = own(&mut draft.state, stamp.at, relations);
     if has_changed {
-        ownership::set(batch, table, (store, source), draft.state.relations.iter().map(|owned| &owned.relation))?;
+        ownership::set(batch, table, store, source, draft.state.relations.iter().map(|owned| &owned.relation))?;
     }
     // Both facts go into one report: a new source has changed too.
     let report = SourceReport { finished: is_new, strays: u64::from(has_changed), ..SourceReport::default() };
@@ -174,7 +175,8 @@ fn open(state: &mut SourceState, stamp: CommandContext<'_>, by: &OpenSource) -> 
 fn retry<B: StateBatch>(
     batch: &mut B,
     draft: &mut ChangeSet<'_>,
-    (accepted, handed_back): (&[RowName], &[RowName]),
+    accepted: &[RowName],
+    handed_back: &[RowName],
 ) -> Result<(), StoreError> {
     let known = draft.rows(batch, accepted.iter().chain(handed_back), std::iter::empty())?;
     for (name, row) in accepted.iter().chain(handed_back).zip(known) {
@@ -230,7 +232,9 @@ fn remove<B: StateBatch>(
     table: &mut Arc<SourceTable>,
     mut draft: ChangeSet<'_>,
     stamp: CommandContext<'_>,
-    (rows, others, last): (&[RowName], &[Vec<u8>], bool),
+    rows: &[RowName],
+    others: &[Vec<u8>],
+    last: bool,
 ) -> Result<Outcome, StoreError> {
     let Some(keep) = draft.state.removing else {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
@@ -243,7 +247,9 @@ fn remove<B: StateBatch>(
             None => {}
         }
     }
-    let (store, source, number) = (draft.store, draft.name, draft.state.number);
+    let store = draft.store;
+    let source = draft.name;
+    let number = draft.state.number;
     let counts = draft.state.counts;
     let is_empty = last && counts.rows() + counts.gone == 0;
     let mut report = draft.write(batch, stamp, SourceReport::default())?;
@@ -252,7 +258,7 @@ fn remove<B: StateBatch>(
     }
     if is_empty {
         batch.put_ledger(store, &LedgerKey::Source(source).key(), None)?;
-        ownership::set(batch, table, (store, source), std::iter::empty())?;
+        ownership::set(batch, table, store, source, std::iter::empty())?;
         report.finished = true;
     }
     Ok(Outcome::SourceChanged(report))

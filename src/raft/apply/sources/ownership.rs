@@ -79,7 +79,8 @@ impl SourceTable {
 pub(super) fn set<'a, B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
-    (store, source): (StoreId, &SourceName),
+    store: StoreId,
+    source: &SourceName,
     relations: impl Iterator<Item = &'a TypeRelation>,
 ) -> Result<(), StoreError> {
     let table = Arc::make_mut(table);

@@ -41,7 +41,8 @@ pub(super) fn start_sweep(state: &mut SourceState, by: &SourceLeaseToken, share:
     if !is_under_way(state) {
         return Some(SourceRefusal::NoReconcile);
     }
-    let (unsent, rows) = (state.counts.unsent, state.counts.rows());
+    let unsent = state.counts.unsent;
+    let rows = state.counts.rows();
     let is_much = u128::from(unsent) * u128::from(WHOLE) > u128::from(rows) * u128::from(share);
     if state.phase == Phase::Sending && is_much && !state.confirmed {
         return Some(SourceRefusal::WouldSweep { rows: unsent, of_rows: rows });
@@ -97,7 +98,7 @@ pub(super) fn sweep<B: StateBatch>(
     if let Some(refusal) = draft.too_many(&before) {
         return Ok(Some(refusal));
     }
-    let strays = remove_strays(batch, (draft.store, &draft.state), stamp, &step.strays)?;
+    let strays = remove_strays(batch, draft.store, &draft.state, stamp, &step.strays)?;
     report.strays = strays.len() as u64;
     draft.updates.extend(strays);
     heard(&mut draft.state, stamp);
@@ -125,7 +126,7 @@ fn settle<B: StateBatch>(
     }
     if state.relations.len() < had {
         let left = draft.state.relations.iter().map(|owned| &owned.relation);
-        ownership::set(batch, table, (draft.store, draft.name), left)?;
+        ownership::set(batch, table, draft.store, draft.name, left)?;
     }
     Ok(())
 }

@@ -103,7 +103,8 @@ impl ReferenceCounts {
     /// Reads everything that will be needed at once.
     pub(super) fn fetch<'a, B: StateBatch>(
         batch: &mut B,
-        (store, state): (StoreId, &SourceState),
+        store: StoreId,
+        state: &SourceState,
         tuples: impl Iterator<Item = &'a Tuple> + Clone,
     ) -> Result<(), StoreError> {
         batch.fetch(&mut tuples.clone().map(|tuple| (store, &tuple.key)))?;
@@ -156,7 +157,8 @@ impl ReferenceCounts {
         (store, state): (StoreId, &mut SourceState),
         stamp: CommandContext<'_>,
     ) -> Result<Vec<TupleUpdate>, StoreError> {
-        let (mut updates, mut told) = (Vec::with_capacity(self.touched.len()), DeleteEvents::at(stamp.level));
+        let mut updates = Vec::with_capacity(self.touched.len());
+        let mut told = DeleteEvents::at(stamp.level);
         for (key, touched) in self.touched {
             let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
             if rows > 1 || touched.was_counted {
@@ -186,11 +188,13 @@ impl ReferenceCounts {
 /// Removes relationships of the source's relations that were written before it owned these, and that no row gives.
 pub(super) fn remove_strays<B: StateBatch>(
     batch: &mut B,
-    (store, state): (StoreId, &SourceState),
+    store: StoreId,
+    state: &SourceState,
     stamp: CommandContext<'_>,
     keys: &[TupleKey],
 ) -> Result<Vec<TupleUpdate>, StoreError> {
-    let (mut updates, mut told) = (Vec::new(), DeleteEvents::at(stamp.level));
+    let mut updates = Vec::new();
+    let mut told = DeleteEvents::at(stamp.level);
     for key in keys {
         let since = state.owned(key.resource.object_type.as_str(), key.relation.as_str()).map(|owned| owned.since);
         let found = batch.lookup_written(store, key)?;

@@ -83,7 +83,9 @@ fn no_step_passes_over_what_is_gone() {
     }
     let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
     apply(&store, &log, log.len());
-    let (mut after, mut removed, mut passed) = (None, 0, Vec::new());
+    let mut after = None;
+    let mut removed = 0;
+    let mut passed = Vec::new();
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counted = PerfContext::default();
     loop {

@@ -26,7 +26,8 @@ fn change(store: StoreId, change: PointChange) -> CommandBody {
 /// Some change to the point `instance`.
 pub(super) fn any(store: StoreId, instance: u64, kind: u8) -> CommandBody {
     // One of the first entries, which may have registered it.
-    let (successor_of, registered_at) = (Some(instance + 1), Revision::new(instance + 2));
+    let successor_of = Some(instance + 1);
+    let registered_at = Revision::new(instance + 2);
     change(
         store,
         match kind {
@@ -68,7 +69,8 @@ fn follow(cases: Vec<(CommandBody, Outcome)>) -> Vec<Vec<u64>> {
 
 #[test]
 fn a_point_is_waited_for_until_it_is_given_up_or_its_store_is_gone() {
-    let (first, second) = (STORE, StoreId::new(2));
+    let first = STORE;
+    let second = StoreId::new(2);
     let begin = |store, instance| change(store, PointChange::Register(register(instance, "edge")));
     let refused = |refusal| Outcome::Refused(refusal);
     let give_up = |registered_at, term| {

@@ -150,7 +150,8 @@ fn known(before: &[(u64, u64)], index: u64, seconds: u64) -> bool {
 fn a_request_is_forgotten_when_both_time_and_log_have_gone_on() {
     const ENTRIES: u64 = limits::IDEMPOTENCY_WINDOW_ENTRIES;
     const SECONDS: u64 = limits::IDEMPOTENCY_WINDOW_MS / 1000;
-    let (far, late) = (2 + ENTRIES, 10 + SECONDS);
+    let far = 2 + ENTRIES;
+    let late = 10 + SECONDS;
     let cases: &[(&[(u64, u64)], bool)] = &[
         (&[], true),
         (&[(far, 10)], true),            // Many entries within the hour.
@@ -175,7 +176,8 @@ fn the_oldest_are_forgotten_first_and_a_few_at_a_time() {
     log.extend((0..3u64).map(|n| entry_at(far + n, late, schema(Some(99), vec![]))));
     let per_entry = limits::IDEMPOTENCY_KEYS_FORGOTTEN_PER_ENTRY;
     for (entries, left) in [(11, 10), (12, 10 - per_entry), (13, 10 - 2 * per_entry), (14, 0)] {
-        let (memory, (_dir, durable)) = (Arc::new(MemoryStore::new()), rocks());
+        let memory = Arc::new(MemoryStore::new());
+        let (_dir, durable) = rocks();
         apply(&memory, &log[..entries], 1);
         apply(&durable, &log[..entries], entries);
         let dump = dump(&*memory);

@@ -74,8 +74,8 @@ fn a_strict_write_looks_at_what_is_there() {
     let (bodies, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
     assert_eq!(outcomes(bodies.clone()), expected);
 
-    let (log, store) =
-        (bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)), Arc::new(MemoryStore::new()));
+    let log = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body));
+    let store = Arc::new(MemoryStore::new());
     apply(&store, &log.collect::<Vec<_>>(), 4);
     let Dump { tuples, changes, models, .. } = dump(&*store);
     assert_eq!(tuples.iter().map(|row| row.tuple.key.clone()).collect::<Vec<_>>(), [key(1, 2), key(1, 3), key(1, 4)]);
@@ -118,7 +118,8 @@ fn a_model_is_written_once_under_its_key() {
 #[test]
 fn a_store_has_a_name_for_people_beside_its_own() {
     let create = |number: u8, name: &str| {
-        let (ulid, name) = (StoreUlid::new(TimestampMs(1), number.into()), StoreName::new(name).unwrap());
+        let ulid = StoreUlid::new(TimestampMs(1), number.into());
+        let name = StoreName::new(name).unwrap();
         let create = CreateStore { ulid, name, language: Language::Openfga };
         CommandBody::Modelled(OpenfgaChange::CreateStore { create, label: "Acme & Co".into() })
     };
@@ -176,7 +177,8 @@ fn a_store_with_models_knows_when_each_tuple_was_written() {
         watermark(10),
     ];
     let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
-    let (memory, (_dir, durable)) = (Arc::new(MemoryStore::new()), rocks());
+    let memory = Arc::new(MemoryStore::new());
+    let (_dir, durable) = rocks();
     let outcomes = outcomes_of(apply(&memory, &log, 3));
     assert_eq!(outcomes, outcomes_of(apply(&durable, &log, 4)));
     assert_eq!(outcomes[2], Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::new(7) }));

@@ -15,7 +15,8 @@ fn go_on(store: &Arc<MemoryStore>, bodies: Vec<CommandBody>) -> Vec<Outcome> {
 
 /// The matches that a proposer finds if it names at most `most` tuples; without expired ones, if the time is given.
 fn look(store: &MemoryStore, filter: &TupleFilter, now: Option<TimestampMs>, most: usize) -> FilterMatches {
-    let (mut keys, mut all) = (Vec::new(), true);
+    let mut keys = Vec::new();
+    let mut all = true;
     let visit = &mut |row: TupleRow| {
         if now.is_some_and(|now| row.tuple.qualifiers.expired(now)) {
             return ControlFlow::Continue(());
@@ -83,10 +84,12 @@ proptest! {
 
         let newest = store.view(STORE, store.applied()).unwrap().metadata().schema_revision().unwrap().expect("there is one");
         let change = change(newest.index(), kind, must, &filter, limit);
-        let (one, other) = (Arc::new(store.fork()), Arc::new(store.fork()));
+        let one = Arc::new(store.fork());
+let other = Arc::new(store.fork());
         let expected = go_on(&one, vec![plain(change.clone())]).remove(0);
         let outcome = go_on(&other, vec![CommandBody::JudgedChange(PrescannedChange { change, found })]).remove(0);
-        let (expected_state, state) = (dump(&*one), dump(&*other));
+        let expected_state = dump(&*one);
+let state = dump(&*other);
         if outcome == Outcome::Refused(Refusal::JudgementOutdated) {
             prop_assert!(!matches.all || looked_at < store.oldest(), "all was known");
             prop_assert_eq!(state.tuples, dump(&*store).tuples);
@@ -125,7 +128,8 @@ fn apply_reads_a_limited_part_of_what_was_written_since_a_look() {
         go_on(&store, vec![CommandBody::JudgedChange(PrescannedChange { change, found })])
     };
     let schema_by_look = |at: Revision| go_on(&store, vec![judged(at.index(), 0, Some(newest), vec![owners.clone()])]);
-    let (done, outdated) = ([Outcome::Done], [Outcome::Refused(Refusal::JudgementOutdated)]);
+    let done = [Outcome::Done];
+    let outdated = [Outcome::Refused(Refusal::JudgementOutdated)];
 
     let begun = store.applied();
     let viewers = |document| (0..EACH).map(move |user| (UpdateKind::Touch, key(document, user))).collect();

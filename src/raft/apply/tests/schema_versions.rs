@@ -53,15 +53,13 @@ pub(super) fn start(index: u64, number: u8, replaces: u64, orphan_guards: Vec<Tu
 
 pub(super) fn end(index: u64, number: u8, in_force: bool) -> CommandBody {
     let version = version(index, number);
-    change(match in_force {
-        true => ReleaseChange::FinishRollout { version },
-        false => ReleaseChange::StopRollout { version },
-    })
+    change(if in_force { ReleaseChange::FinishRollout { version } } else { ReleaseChange::StopRollout { version } })
 }
 
 #[test]
 fn a_version_is_kept_released_and_taken_back() {
-    let (kept, refused) = (|version| Outcome::SchemaKept { version }, Outcome::Refused);
+    let kept = |version| Outcome::SchemaKept { version };
+    let refused = Outcome::Refused;
     let cases = [
         (schema(None, vec![]), Outcome::Done),
         (keep(1), refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),

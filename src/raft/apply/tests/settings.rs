@@ -9,7 +9,8 @@ pub(super) fn count(name: &str, documents: Option<u8>) -> CommandBody {
 
 #[test]
 fn counters_are_registered_once_and_up_to_a_bound() {
-    let (exists, unknown) = (Outcome::Refused(Refusal::CounterExists), Outcome::Refused(Refusal::UnknownCounter));
+    let exists = Outcome::Refused(Refusal::CounterExists);
+    let unknown = Outcome::Refused(Refusal::UnknownCounter);
     let found = outcomes(vec![
         count("second", Some(1)),
         count("first", Some(2)),
@@ -110,8 +111,8 @@ fn collection_is_no_part_of_apply() {
     let memory = Arc::new(MemoryStore::new());
     let expected = apply(&memory, &log, 3);
     let (_dir, durable) = rocks();
-    let (mut applier, mut collector) =
-        (Applier::open(Arc::clone(&durable)).unwrap(), Collector::new(Arc::clone(&durable)));
+    let mut applier = Applier::open(Arc::clone(&durable)).unwrap();
+    let mut collector = Collector::new(Arc::clone(&durable));
     let mut outcomes = Vec::new();
     for entry in &log {
         outcomes.extend(applier.apply(std::slice::from_ref(entry)).unwrap());

@@ -18,7 +18,8 @@ pub(super) fn set(store: StoreId, runs: bool) -> CommandBody {
 
 #[test]
 fn a_store_has_one_shadow_and_loses_it_when_it_is_deleted() {
-    let (first, second) = (STORE, StoreId::new(2));
+    let first = STORE;
+    let second = StoreId::new(2);
     let cases = [
         (set(first, true), Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),
         (raise(5, &[]), Outcome::Done),

@@ -77,7 +77,7 @@ fn sent(name: &str, version: u64, state: RowUpdate) -> RowChange {
     RowChange { row: row(name), version: RowVersion { number: version, part: 0 }, state, content: Vec::new() }
 }
 
-fn ingest(epoch: u64, schema: u64, (from, to): (&[u8], &[u8]), changes: Vec<RowChange>) -> CommandBody {
+fn ingest(epoch: u64, schema: u64, from: &[u8], to: &[u8], changes: Vec<RowChange>) -> CommandBody {
     CommandBody::Ingest(Ingest {
         store: STORE,
         source: source(),
@@ -107,7 +107,7 @@ pub(super) fn any_body() -> impl Strategy<Value = CommandBody> {
         1 => (0..2u64).prop_map(|replaces| open(replaces, b"m", "pg")),
         1 => (1..3u64).prop_map(|epoch| begin(epoch, b"0")),
         4 => (1..3u64, 0..3u8, rows).prop_map(move |(epoch, from, rows)| {
-            ingest(epoch, 1, (&[b'0' + from], &[b'1' + from]), to_rows(rows))
+            ingest(epoch, 1, &[b'0' + from], &[b'1' + from], to_rows(rows))
         }),
     ]
 }
@@ -177,21 +177,21 @@ impl Log {
 #[test]
 fn rows_are_taken_once_and_from_their_holder_only() {
     let mut log = Log::begin();
-    let early = ingest(1, 1, (b"", b"1"), vec![]);
+    let early = ingest(1, 1, b"", b"1", vec![]);
     assert_eq!(log.refuse(early), SourceRefusal::Unknown);
     assert!(log.take(register(&[viewer()])).finished);
     assert!(!log.take(register(&[viewer()])).finished, "it is there");
     log.take(open(0, b"m", "pg"));
     let reasons = BTreeSet::from([ReconcileReason::New]);
-    let first = || ingest(1, 1, (b"0", b"1"), vec![gives("a", 1, &[key(1, 1)])]);
-    assert_eq!(log.refuse(ingest(1, 1, (b"", b"1"), vec![])), SourceRefusal::ReconcileDue { reasons });
+    let first = || ingest(1, 1, b"0", b"1", vec![gives("a", 1, &[key(1, 1)])]);
+    assert_eq!(log.refuse(ingest(1, 1, b"", b"1", vec![])), SourceRefusal::ReconcileDue { reasons });
     log.take(begin(1, b"0"));
     assert_eq!(log.take(first()).counts.applied, 1);
     let stored_at = Revision::new(log.index);
     assert_eq!(log.refuse(first()), SourceRefusal::Elsewhere { position: b"1".to_vec(), stored_at });
     assert_eq!(log.refuse(open(0, b"m", "pg")), SourceRefusal::Lost(session(1)), "somebody was quicker");
     assert_eq!(log.take(open(1, b"m", "pg")).epoch, 2);
-    let late = ingest(1, 1, (b"1", b"2"), vec![gives("a", 2, &[])]);
+    let late = ingest(1, 1, b"1", b"2", vec![gives("a", 2, &[])]);
     assert_eq!(log.refuse(late), SourceRefusal::Lost(session(2)));
     assert_eq!(log.tuples(), [key(1, 1)]);
     let metadata = dump(&*log.memory).changes.last().unwrap().1.metadata_json.clone();
@@ -227,17 +227,18 @@ fn nobody_else_writes_what_a_source_owns() {
 #[test]
 fn a_relationship_goes_with_the_last_row_that_gives_it() {
     let mut log = Log::sending();
-    let (shared, other) = (key(1, 1), key(2, 2));
+    let shared = key(1, 1);
+    let other = key(2, 2);
     let rows = vec![gives("a", 1, from_ref(&shared)), gives("b", 1, &[shared.clone(), other.clone()])];
-    assert_eq!(log.take(ingest(1, 1, (b"0", b"1"), rows)).counts.shared, 1);
-    log.take(ingest(1, 1, (b"1", b"2"), vec![sent("b", 2, RowUpdate::Gone)]));
+    assert_eq!(log.take(ingest(1, 1, b"0", b"1", rows)).counts.shared, 1);
+    log.take(ingest(1, 1, b"1", b"2", vec![sent("b", 2, RowUpdate::Gone)]));
     assert_eq!((log.tuples(), log.state().counts.shared), (vec![shared.clone()], 0));
     // A relationship moves from one row to another in one entry: no change is reported.
     let changes = dump(&*log.memory).changes.len();
     let moved = vec![gives("a", 3, &[]), gives("c", 3, from_ref(&shared))];
-    log.take(ingest(1, 1, (b"2", b"3"), moved));
+    log.take(ingest(1, 1, b"2", b"3", moved));
     assert_eq!((log.tuples(), dump(&*log.memory).changes.len()), (vec![shared], changes));
-    log.take(ingest(1, 1, (b"3", b"4"), vec![gives("c", 4, from_ref(&other))]));
+    log.take(ingest(1, 1, b"3", b"4", vec![gives("c", 4, from_ref(&other))]));
     assert_eq!(log.tuples(), [other]);
 }
 
@@ -251,19 +252,19 @@ fn rows_that_give_one_relationship_in_several_ways_give_it_in_the_one_that_lasts
     let ends = |log: &Log| -> Vec<Option<u64>> {
         dump(&*log.memory).tuples.iter().map(|row| row.tuple.qualifiers.expires_at.map(|at| at.0)).collect()
     };
-    log.take(ingest(1, 1, (b"0", b"1"), vec![until("a", 1, Some(5_000)), until("b", 1, Some(9_000))]));
+    log.take(ingest(1, 1, b"0", b"1", vec![until("a", 1, Some(5_000)), until("b", 1, Some(9_000))]));
     assert_eq!(ends(&log), [Some(9_000)]);
-    log.take(ingest(1, 1, (b"1", b"2"), vec![until("c", 2, None)]));
+    log.take(ingest(1, 1, b"1", b"2", vec![until("c", 2, None)]));
     assert_eq!(ends(&log), [None]);
-    log.take(ingest(1, 1, (b"2", b"3"), vec![sent("c", 3, RowUpdate::Gone), sent("b", 3, RowUpdate::Gone)]));
+    log.take(ingest(1, 1, b"2", b"3", vec![sent("c", 3, RowUpdate::Gone), sent("b", 3, RowUpdate::Gone)]));
     assert_eq!(ends(&log), [Some(5_000)]);
     // An expired relationship may be gone when its row is deleted, or another row may give it.
     log.now = 6_000;
     assert_eq!(log.apply(expiration::remove(5_500, &[1])), Outcome::Deleted { count: 1, partial: false });
-    log.take(ingest(1, 1, (b"3", b"4"), vec![until("d", 4, None)]));
-    log.take(ingest(1, 1, (b"4", b"5"), vec![sent("a", 5, RowUpdate::Gone)]));
+    log.take(ingest(1, 1, b"3", b"4", vec![until("d", 4, None)]));
+    log.take(ingest(1, 1, b"4", b"5", vec![sent("a", 5, RowUpdate::Gone)]));
     assert_eq!(ends(&log), [None]);
-    log.take(ingest(1, 1, (b"5", b"6"), vec![sent("d", 6, RowUpdate::Gone)]));
+    log.take(ingest(1, 1, b"5", b"6", vec![sent("d", 6, RowUpdate::Gone)]));
     assert_eq!(ends(&log), []);
 }
 
@@ -274,26 +275,28 @@ fn what_waits_gives_nothing_and_is_applied_with_the_same_version() {
         let SourceCounts { applied, unaccepted, waiting, failed, retried, .. } = log.state().counts;
         [applied, unaccepted, waiting, failed, retried]
     };
-    log.take(ingest(1, 1, (b"0", b"1"), ["a", "b", "c"].map(|name| gives(name, 1, &[key(1, 1)])).to_vec()));
-    let (tuples, reason) = (vec![Tuple::unqualified(key(2, 2))], "why".to_owned());
+    log.take(ingest(1, 1, b"0", b"1", ["a", "b", "c"].map(|name| gives(name, 1, &[key(1, 1)])).to_vec()));
+    let tuples = vec![Tuple::unqualified(key(2, 2))];
+    let reason = "why".to_owned();
     let unapplied = vec![
         sent("a", 2, RowUpdate::Unaccepted { tuples, reason: reason.clone() }),
         sent("b", 2, RowUpdate::Waits { reason: reason.clone() }),
         sent("c", 2, RowUpdate::Fails { reason }),
     ];
-    log.take(ingest(1, 1, (b"1", b"2"), unapplied));
+    log.take(ingest(1, 1, b"1", b"2", unapplied));
     assert_eq!((log.tuples(), counts(&log)), (vec![], [0, 1, 1, 1, 0]));
     let retry = |schema, accepted: &[&str], handed_back: &[&str]| {
         let rows = |names: &[&str]| names.iter().map(|name| row(name)).collect();
         let schema_revision = Revision::new(schema);
-        let (accepted, handed_back) = (rows(accepted), rows(handed_back));
+        let accepted = rows(accepted);
+        let handed_back = rows(handed_back);
         change(SourceChange::Retry { schema_revision, accepted, all: true, handed_back })
     };
     let changed = Outcome::Refused(Refusal::SchemaChanged { current: Some(Revision::new(1)) });
     assert_eq!(log.apply(retry(9, &["a"], &[])), changed);
     assert_eq!(log.take(retry(1, &["a", "b"], &["c"])).judged_by, Some(Revision::new(1)));
     assert_eq!((log.tuples(), counts(&log)), (vec![key(2, 2)], [1, 0, 1, 0, 1]));
-    log.take(ingest(1, 1, (b"2", b"3"), vec![gives("b", 2, &[key(3, 3)]), gives("c", 2, &[]), gives("a", 2, &[])]));
+    log.take(ingest(1, 1, b"2", b"3", vec![gives("b", 2, &[key(3, 3)]), gives("c", 2, &[]), gives("a", 2, &[])]));
     assert_eq!((log.tuples(), counts(&log)), (vec![key(2, 2), key(3, 3)], [3, 0, 0, 0, 0]), "a was applied before");
 }
 
@@ -307,7 +310,7 @@ fn what_is_not_sent_again_goes_if_that_is_not_too_much() {
     }
     let rows =
         |version| ["a", "b", "c"].map(|name| gives(name, version, &[key(1, name.as_bytes()[0] - b'a')])).to_vec();
-    log.take(ingest(1, 1, (b"0", b"1"), rows(5)));
+    log.take(ingest(1, 1, b"0", b"1", rows(5)));
     log.take(start_sweep(1, 500));
     assert!(log.take(sweep(1, 5, &[], vec![key(8, 8), key(1, 0)], true)).finished);
     assert_eq!(log.tuples(), [key(1, 0), key(1, 1), key(1, 2)], "what a row gives is no stray");
@@ -321,7 +324,7 @@ fn what_is_not_sent_again_goes_if_that_is_not_too_much() {
     );
     log.take(begin(2, b"s"));
     let again = vec![gives("a", 5, &[key(2, 0)]), gives("b", 5, &[key(1, 1)])];
-    log.take(ingest(2, 1, (b"s", b"t"), again));
+    log.take(ingest(2, 1, b"s", b"t", again));
     assert_eq!(log.tuples(), [key(1, 1), key(1, 2), key(2, 0)]);
     assert_eq!(log.refuse(start_sweep(2, 500)), SourceRefusal::WouldSweep { rows: 1, of_rows: 3 });
     log.take(change(SourceChange::ConfirmSweep));
@@ -329,13 +332,13 @@ fn what_is_not_sent_again_goes_if_that_is_not_too_much() {
     assert!(!log.take(sweep(2, 9, &["a"], vec![], true)).finished, "one is left, and it is another");
     assert!(log.take(sweep(2, 9, &["b", "c"], vec![], true)).finished);
     assert_eq!(log.tuples(), [key(1, 1), key(2, 0)]);
-    log.take(ingest(2, 1, (b"t", b"u"), vec![gives("c", 8, &[key(1, 2)])]));
+    log.take(ingest(2, 1, b"t", b"u", vec![gives("c", 8, &[key(1, 2)])]));
     assert_eq!(log.tuples(), [key(1, 1), key(2, 0)], "a late state from before the snapshot brings nothing back");
 
     // Another source: its versions begin anew.
     log.take(open(2, b"n", "restored"));
     log.take(begin(3, b"0"));
-    log.take(ingest(3, 1, (b"0", b"1"), vec![gives("a", 1, &[key(3, 0)]), gives("c", 1, &[])]));
+    log.take(ingest(3, 1, b"0", b"1", vec![gives("a", 1, &[key(3, 0)]), gives("c", 1, &[])]));
     assert_eq!(log.tuples(), [key(1, 1), key(3, 0)]);
 }
 
@@ -344,14 +347,15 @@ fn a_source_stops_at_its_bounds_and_forgets_when_it_may() {
     let mut log = Log::sending();
     let waits = |count: u64| {
         let rows = (0..count).map(|n| sent(&n.to_string(), 1, RowUpdate::Waits { reason: String::new() }));
-        ingest(1, 1, (b"0", b"1"), rows.collect())
+        ingest(1, 1, b"0", b"1", rows.collect())
     };
-    let (what, limit) = (SourceBound::Parked, limits::PARKED_ROWS);
+    let what = SourceBound::Parked;
+    let limit = limits::PARKED_ROWS;
     assert_eq!(log.refuse(waits(limit + 1)), SourceRefusal::Full { what, limit });
     assert_eq!((log.state().counts.waiting, log.state().position), (0, b"0".to_vec()), "nothing was taken");
 
     let gone = vec![sent("a", 5, RowUpdate::Gone), sent("b", 9, RowUpdate::Gone)];
-    let CommandBody::Ingest(body) = ingest(1, 1, (b"0", b"1"), gone) else { unreachable!("it is one") };
+    let CommandBody::Ingest(body) = ingest(1, 1, b"0", b"1", gone) else { unreachable!("it is one") };
     log.take(CommandBody::Ingest(Ingest { settled_below: 9, ..body }));
     let forget = || change(SourceChange::Forget { rows: vec![row("a"), row("b")] });
     log.take(forget());
@@ -373,17 +377,17 @@ fn nothing_is_kept_of_deleted_rows_that_cannot_come_again() {
     };
     let kept = |log: &Log, name| find_row(&*log.durable, STORE, log.state().number, &row(name)).unwrap().is_some();
     let rows = ["a", "b", "c"].map(|name| gives(name, 1, &[key(1, name.as_bytes()[0] - b'a')])).to_vec();
-    log.take(ingest(1, 1, (b"0", b"1"), rows));
+    log.take(ingest(1, 1, b"0", b"1", rows));
     let gone = vec![sent("a", 2, RowUpdate::Gone), sent("b", 3, RowUpdate::Gone), sent("x", 2, RowUpdate::Gone)];
-    log.take(settled(3, ingest(1, 1, (b"1", b"2"), gone)));
+    log.take(settled(3, ingest(1, 1, b"1", b"2", gone)));
     assert_eq!((kept(&log, "a"), kept(&log, "b"), kept(&log, "x")), (false, true, false));
     assert_eq!((log.tuples(), log.state().counts.gone), (vec![key(1, 2)], 1), "the source may repeat a change of b");
-    log.take(ingest(1, 1, (b"2", b"3"), vec![gives("b", 2, &[key(1, 1)])]));
+    log.take(ingest(1, 1, b"2", b"3", vec![gives("b", 2, &[key(1, 1)])]));
     assert_eq!(log.tuples(), [key(1, 2)]);
     let forget = || change(SourceChange::Forget { rows: vec![row("b")] });
     log.take(forget());
     assert!(kept(&log, "b"));
-    log.take(settled(4, ingest(1, 1, (b"3", b"4"), vec![])));
+    log.take(settled(4, ingest(1, 1, b"3", b"4", vec![])));
     log.take(forget());
     assert_eq!((kept(&log, "b"), log.state().counts.gone), (false, 0), "no time has passed");
     // Rows that a snapshot did not have leave nothing either.
@@ -396,9 +400,9 @@ fn nothing_is_kept_of_deleted_rows_that_cannot_come_again() {
 #[test]
 fn a_source_goes_with_what_it_gave_and_its_store_with_all() {
     let mut log = Log::sending();
-    log.take(ingest(1, 1, (b"0", b"1"), ["a", "b"].map(|name| gives(name, 1, &[key(1, 1)])).to_vec()));
+    log.take(ingest(1, 1, b"0", b"1", ["a", "b"].map(|name| gives(name, 1, &[key(1, 1)])).to_vec()));
     log.take(change(SourceChange::Remove { keep: false }));
-    let after = ingest(1, 1, (b"1", b"2"), vec![gives("c", 1, &[])]);
+    let after = ingest(1, 1, b"1", b"2", vec![gives("c", 1, &[])]);
     assert!(matches!(log.refuse(after), SourceRefusal::Lost(_)));
     let step = |rows: &[&str], last| {
         let rows = rows.iter().map(|name| row(name)).collect();

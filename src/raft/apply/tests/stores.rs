@@ -28,7 +28,8 @@ fn schema_in(store: StoreId) -> CommandBody {
 #[test]
 fn a_store_has_its_number_for_good_and_nobody_writes_to_one_that_is_gone() {
     let [second, third] = [2, 3].map(StoreId::new);
-    let (created, refused) = (|store| Outcome::StoreCreated { store }, Outcome::Refused);
+    let created = |store| Outcome::StoreCreated { store };
+    let refused = Outcome::Refused;
     let cases = [
         (create(1, "acme"), refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),
         (schema_in(StoreId::new(9)), Outcome::Done),

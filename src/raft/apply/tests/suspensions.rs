@@ -19,7 +19,8 @@ fn change(scope: SuspensionScope, ids: &[&str], change: SuspensionChange) -> Com
 
 /// The origin "" is an operator.
 fn suspend(scope: SuspensionScope, ids: &[&str], origin: &str, until: Option<u64>) -> CommandBody {
-    let (origin, until) = (SourceName::new(origin).ok(), until.map(TimestampMs));
+    let origin = SourceName::new(origin).ok();
+    let until = until.map(TimestampMs);
     let terms = SuspensionTerms { origin, key: "responder".into(), reason: "token stolen".into(), until };
     change(scope, ids, SuspensionChange::Suspend(Arc::new(terms)))
 }
@@ -92,7 +93,8 @@ fn an_end_by_time_leaves_what_was_prolonged_since_it_was_found() {
 
 #[test]
 fn ended_ones_go_with_the_history_and_those_of_a_store_with_it() {
-    let (second, third) = (StoreId::new(2), StoreId::new(3));
+    let second = StoreId::new(2);
+    let third = StoreId::new(3);
     let cases = vec![
         (raise(9, &[]), Outcome::Done),
         (create(1, "acme"), Outcome::StoreCreated { store: second }),

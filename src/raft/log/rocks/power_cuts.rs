@@ -19,7 +19,8 @@ const PAGE: usize = 4096;
 const AROUND: u64 = 36;
 
 fn append(device: &dyn LogDevice, index: u64, bytes: u64) {
-    let (space, key) = (LogSpace::Entries, keys::entry(index).to_vec());
+    let space = LogSpace::Entries;
+    let key = keys::entry(index).to_vec();
     let value = vec![index as u8 | 1; usize::try_from(bytes).unwrap()];
     device.write(vec![LogChange::Put { space, key, value }]).unwrap();
 }
@@ -65,7 +66,8 @@ fn indexes(log: &LogStore) -> Vec<u64> {
 #[test]
 fn what_was_not_synced_may_be_left_in_any_state() {
     const SYNCED: u64 = 10;
-    let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let image = tempfile::tempdir().unwrap();
     let device = open(dir.path());
     (0..SYNCED).for_each(|index| append(&device, index, 300));
     synced(&device);

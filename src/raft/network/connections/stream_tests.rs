@@ -52,7 +52,8 @@ impl Member {
         let limits = ConnectionLimits { most: 10, most_from_one: None };
         let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls };
         let listener = Listener::new(listener, settings).unwrap();
-        let (calls, stop) = (Arc::new(Calls::default()), CancellationToken::new());
+        let calls = Arc::new(Calls::default());
+        let stop = CancellationToken::new();
         let serving = tokio::spawn(serve(listener, server, Arc::clone(&calls), stop.clone()));
         Self { address, replica, calls, stop, serving, _dir: dir }
     }
@@ -101,7 +102,8 @@ async fn serve(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
-    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
     for _ in 0..5 {
         member.ask(&connections, member.question()).await.unwrap();
     }
@@ -114,7 +116,8 @@ async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_come_together_open_one_stream() {
-    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
     let replies = join_all((0..50).map(|_| member.ask(&connections, member.question()))).await;
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     assert_eq!(member.calls(EXCHANGE), 1);
@@ -123,7 +126,8 @@ async fn messages_that_come_together_open_one_stream() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_streams_gets_calls_for_a_minute() {
-    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
     member.calls.is_old.store(true, Ordering::SeqCst);
     for _ in 0..5 {
         member.ask(&connections, member.question()).await.unwrap();
@@ -141,10 +145,12 @@ async fn a_node_without_streams_gets_calls_for_a_minute() {
 /// Also as the first message, which then opens no stream.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_message_is_checked_for_cluster_addressee_and_kind() {
-    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
     let foreign = || {
         let of = member.question();
-        let (lineage, to) = (of.lineage + 1, of.to + 1);
+        let lineage = of.lineage + 1;
+        let to = of.to + 1;
         [Envelope { lineage, ..of.clone() }, Envelope { to, ..of.clone() }, Envelope { kind: 999, ..of }]
     };
     for is_open in [false, true] {
@@ -163,7 +169,8 @@ async fn each_message_is_checked_for_cluster_addressee_and_kind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
-    let (member, connections) = (Member::start(None).await, Connections::new(None));
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
     let question = || Envelope { from: 2, ..member.question() };
     let change = |change| member.replica.raft().change_membership(change, true);
     change(ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]))).await.unwrap();
@@ -180,7 +187,8 @@ async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_stream_does_not_keep_a_node_from_stopping() {
-    let (mut member, connections) = (Member::start(None).await, Connections::new(None));
+    let mut member = Member::start(None).await;
+    let connections = Connections::new(None);
     member.ask(&connections, member.question()).await.unwrap();
     member.stop.cancel();
     let ended = tokio::time::timeout(LIMIT, &mut member.serving).await;
@@ -197,7 +205,8 @@ async fn pass_on(to: String, cut: CancellationToken) -> String {
     tokio::spawn(async move {
         let mut cut = Some(cut);
         while let Ok((mut from, _)) = listener.accept().await {
-            let (to, cut) = (to.clone(), cut.take().unwrap_or_default());
+            let to = to.clone();
+            let cut = cut.take().unwrap_or_default();
             tokio::spawn(async move {
                 let mut to = TcpStream::connect(to).await.unwrap();
                 cut.run_until_cancelled(tokio::io::copy_bidirectional(&mut from, &mut to)).await;
@@ -209,7 +218,9 @@ async fn pass_on(to: String, cut: CancellationToken) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_stream_that_broke_the_next_message_opens_another() {
-    let (mut member, connections, cut) = (Member::start(None).await, Connections::new(None), CancellationToken::new());
+    let mut member = Member::start(None).await;
+    let connections = Connections::new(None);
+    let cut = CancellationToken::new();
     member.address = pass_on(member.address.clone(), cut.clone()).await;
     member.ask(&connections, member.question()).await.unwrap();
     let line = connections.line(TrafficClass::Control, &member.address).unwrap();
@@ -233,10 +244,12 @@ async fn a_stream_ends_when_certificates_are_renewed() {
         std::fs::write(&path, content).unwrap();
         path
     };
-    let (certificate, key) = (file("c.pem", made.cert.pem()), file("c.key", made.signing_key.serialize_pem()));
+    let certificate = file("c.pem", made.cert.pem());
+    let key = file("c.key", made.signing_key.serialize_pem());
     let files = TlsFiles { certificate: certificate.clone(), key, ca: Some(file("ca.pem", made.cert.pem())) };
     let load = || Arc::new(Tls::load(files.clone(), Protocol::Http2).unwrap());
-    let (member, ours) = (Member::start(Some(load())).await, load());
+    let member = Member::start(Some(load())).await;
+    let ours = load();
     let connections = Connections::new(Some(Arc::clone(&ours)));
     for _ in 0..2 {
         member.ask(&connections, member.question()).await.unwrap();

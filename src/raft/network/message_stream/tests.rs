@@ -64,7 +64,8 @@ async fn payload(reply: PendingReply) -> Vec<u8> {
 async fn replies_come_in_any_order_and_each_reaches_its_caller() {
     let (stream, first, mut arrived, receiving) = open(CancellationToken::new()).await;
     let second = accept(&stream, b"2");
-    let (one, two) = (arrived.recv().await.unwrap(), arrived.recv().await.unwrap());
+    let one = arrived.recv().await.unwrap();
+    let two = arrived.recv().await.unwrap();
     two.echo();
     assert_eq!(payload(second).await, b"2");
     let refused = accept(&stream, b"3");
@@ -94,7 +95,9 @@ async fn who_gives_up_ends_the_work_on_the_other_node() {
 #[tokio::test]
 async fn what_was_not_handed_over_is_never_sent_after_its_caller_gave_up() {
     let (stream, mut queue) = MessageStream::new("a:1".to_owned());
-    let (first, second, third) = (accept(&stream, b"1"), accept(&stream, b"2"), accept(&stream, b"3"));
+    let first = accept(&stream, b"1");
+    let second = accept(&stream, b"2");
+    let third = accept(&stream, b"3");
     assert_eq!(queue.next().await.map(|request| request.number), Some(1));
     drop(second);
     drop(first);
@@ -111,7 +114,8 @@ async fn what_was_not_handed_over_is_never_sent_after_its_caller_gave_up() {
 async fn when_a_stream_breaks_what_was_handed_over_may_have_been_done_and_the_rest_was_not() {
     for ends in ["broken", "ended", "given up"] {
         let (stream, mut queue) = MessageStream::new("a:1".to_owned());
-        let (handed_over, queued) = (accept(&stream, b"1"), accept(&stream, b"2"));
+        let handed_over = accept(&stream, b"1");
+        let queued = accept(&stream, b"2");
         assert!(queue.next().await.is_some());
         let given_up = CancellationToken::new();
         let replies = match ends {
@@ -150,7 +154,8 @@ async fn a_node_that_stops_answers_what_it_has_begun_and_begins_nothing_more() {
 #[tokio::test]
 async fn what_arrived_after_the_last_begun_request_of_a_stopping_node_was_not_done() {
     let (stream, mut queue) = MessageStream::new("a:1".to_owned());
-    let (begun, ignored) = (accept(&stream, b"1"), accept(&stream, b"2"));
+    let begun = accept(&stream, b"1");
+    let ignored = accept(&stream, b"2");
     assert!(queue.next().await.is_some() && queue.next().await.is_some(), "both were handed over");
     let (reply_with, replies) = mpsc::channel(2);
     tokio::spawn(stream.receive(ReceiverStream::new(replies), CancellationToken::new()));
@@ -163,7 +168,8 @@ async fn what_arrived_after_the_last_begun_request_of_a_stopping_node_was_not_do
 #[tokio::test]
 async fn a_stopping_node_ignores_requests_but_not_that_a_caller_gives_up() {
     let (arrive, requests) = mpsc::channel(4);
-    let (stop, (begin, mut begun)) = (CancellationToken::new(), mpsc::unbounded_channel());
+    let stop = CancellationToken::new();
+    let (begin, mut begun) = mpsc::unbounded_channel();
     let answer = move |envelope: Envelope| {
         begin.send(envelope.payload).unwrap();
         std::future::pending().boxed()

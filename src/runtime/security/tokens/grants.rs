@@ -42,7 +42,8 @@ pub(super) fn values(claims: &Map<String, Value>, name: &str) -> Vec<String> {
 
 /// The positions of the grants that apply to these claims, and the rights that they give together.
 pub(super) fn rights(grants: &[Grant], claims: &Map<String, Value>) -> (Vec<usize>, BTreeMap<Scope, Rights>) {
-    let (mut applied, mut all) = (Vec::new(), BTreeMap::<Scope, Rights>::new());
+    let mut applied = Vec::new();
+    let mut all = BTreeMap::<Scope, Rights>::new();
     for (at, grant) in grants.iter().enumerate() {
         if !grant.claims.iter().all(|(name, wanted)| values(claims, name).contains(wanted)) {
             continue;
@@ -94,7 +95,8 @@ impl Rights {
                 own
             });
         }
-        let (forth, back) = (self.covers(other), other.covers(self));
+        let forth = self.covers(other);
+        let back = other.covers(self);
         let differing = forth.into_iter().zip(back).filter(|(forth, back)| !(*forth && *back)).count();
         if differing <= 1 || back == [true; 4] {
             join(&mut self.limits.types, other.limits.types.as_ref());

@@ -33,7 +33,8 @@ fn new_signer(folder: &TempDir) -> KeyPair {
 impl Setup {
     fn new(text: &str) -> Result<Self, String> {
         let folder = tempfile::tempdir().expect("a folder");
-        let (signer, file) = (new_signer(&folder), folder.path().join("keys.toml"));
+        let signer = new_signer(&folder);
+        let file = folder.path().join("keys.toml");
         fs::write(&file, text).expect("writable");
         let ring = Keyring::new::<&str>(&[], Some(file)).map_err(|error| error.to_string())?;
         Ok(Self { folder, signer, ring })
@@ -74,7 +75,8 @@ fn only_a_signed_token_of_the_issuer_for_the_audience_counts() {
     assert!(matches!(setup.admit(json!({}), Scope::Write), Err(Denied::TokenScope { .. })));
     assert_eq!(setup.ring.admit(Some("a key"), Scope::Read).expect_err("unknown"), Denied::Wrong);
     // The signature of a remembered token, after other claims.
-    let (good, wanted) = (setup.token(json!({})), setup.token(json!({ "sub": "root" })));
+    let good = setup.token(json!({}));
+    let wanted = setup.token(json!({ "sub": "root" }));
     setup.ring.admit(Some(&good), Scope::Read).expect("valid");
     let forged = format!("{}.{}", wanted.rsplit_once('.').expect("parts").0, good.rsplit_once('.').expect("parts").1);
     assert!(matches!(setup.ring.admit(Some(&forged), Scope::Read), Err(Denied::Token(_))));
@@ -84,7 +86,8 @@ fn only_a_signed_token_of_the_issuer_for_the_audience_counts() {
 #[test]
 fn a_remembered_token_ends_with_its_time_its_grant_and_its_key() {
     let setup = Setup::new(&format!("{ISSUER}{READERS}")).expect("valid");
-    let (file, token) = (setup.folder.path().join("keys.toml"), setup.token(json!({})));
+    let file = setup.folder.path().join("keys.toml");
+    let token = setup.token(json!({}));
     let admit = || setup.ring.admit(Some(&token), Scope::Read);
     let ends_at_s = admit().expect("valid").token.expect("it is one").ends_at_s;
     let entries = IssuerEntry::list(&file).expect("valid");

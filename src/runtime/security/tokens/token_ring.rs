@@ -191,7 +191,8 @@ impl TokenRing {
     }
 
     fn remember(&self, token: &str, verified: Verified, now_s: u64) -> Arc<Verified> {
-        let (verified, mut remembered) = (Arc::new(verified), self.remembered.write());
+        let verified = Arc::new(verified);
+        let mut remembered = self.remembered.write();
         if remembered.len() >= MOST_REMEMBERED {
             // Makes room for many, so that this is rare. The order of the table is random.
             let mut room = MOST_REMEMBERED - MOST_REMEMBERED / 8;
@@ -215,7 +216,8 @@ impl TokenRing {
         let invalid = |why: &str| Denied::Token(Error::new(ErrorCode::Unauthenticated, why).with("token", "invalid"));
         let unverified = UnverifiedToken::read(token).filter(|_| !self.is_empty()).ok_or(Denied::Wrong)?;
         let at = self.issuer_of(&unverified).ok_or_else(|| invalid(OTHER))?;
-        let (issuer, entry) = (&self.issuers[at], &self.issuers[at].entry);
+        let issuer = &self.issuers[at];
+        let entry = &self.issuers[at].entry;
         let keys = issuer.current_keys(now_s).ok_or_else(|| {
             let message = format!(
                 "the token cannot be verified: the issuer {} has not been reached within a day; the log here says why",

@@ -58,7 +58,8 @@ impl ClusterAdmin for StoreAdmin {
         let level = SupportedLevels::of_this_program().highest;
         let none = ClusterStatus::waiting(Work::default(), level);
         let Some(store) = &self.store else { return std::future::ready(Ok(none)).boxed() };
-        let (applied, node_id) = (store.applied(), NodeIdentity::FIRST_NODE_ID);
+        let applied = store.applied();
+        let node_id = NodeIdentity::FIRST_NODE_ID;
         let member = MemberStatus {
             node_id,
             client_address: self.address.clone(),

@@ -229,7 +229,8 @@ mod tests {
     async fn a_key_keeps_its_store_until_others_need_the_room() {
         let stores = stores(2);
         let find = |key: &str| stores.services(key);
-        let (first, second) = (find("a").expect("made"), find("b").expect("made"));
+        let first = find("a").expect("made");
+        let second = find("b").expect("made");
         assert!(!Arc::ptr_eq(&first, &second), "each its own");
         assert!(Arc::ptr_eq(&first, &find("a").expect("kept")), "the same each time");
         find("c").expect("there is room: b was not used for longest");

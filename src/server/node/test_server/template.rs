@@ -18,7 +18,8 @@ pub(super) async fn write(
     shared: &Services,
     data: Vec<StoreData>,
 ) -> Result<(Arc<MemoryStore>, Vec<StoreUlid>), Error> {
-    let (state, mut created) = (Arc::<MemoryStore>::default(), Vec::new());
+    let state = Arc::<MemoryStore>::default();
+    let mut created = Vec::new();
     if data.is_empty() {
         return Ok((state, created));
     }

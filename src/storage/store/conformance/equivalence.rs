@@ -172,10 +172,12 @@ pub(in crate::store) fn assert_agree<A: StateStore, B: StateStore>(model: &A, st
     for meta in [MetaKey::Applied, MetaKey::Identity, MetaKey::Cluster, MetaKey::Floors, MetaKey::Settings] {
         assert_eq!(model.meta(meta).unwrap(), store.meta(meta).unwrap(), "{meta:?}");
     }
-    let (oldest, applied) = (model.oldest().index(), model.applied().index());
+    let oldest = model.oldest().index();
+    let applied = model.applied().index();
     for tenant in TENANTS {
         for at in oldest..=applied {
-            let (expected, found) = (model.view(tenant, rev(at)).unwrap(), store.view(tenant, rev(at)).unwrap());
+            let expected = model.view(tenant, rev(at)).unwrap();
+            let found = store.view(tenant, rev(at)).unwrap();
             assert_views_agree(&*expected, &*found);
             assert_eq!(changes(model, tenant, oldest, at), changes(store, tenant, oldest, at));
             assert_eq!(changes(model, tenant, at, applied), changes(store, tenant, at, applied));
@@ -193,7 +195,8 @@ pub(in crate::store) fn assert_agree<A: StateStore, B: StateStore>(model: &A, st
 
 /// All expired tuples, found part by part.
 fn expired<S: StateStore>(store: &S, until: u64, most: usize) -> Vec<ExpiringTuple> {
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let part = store.expired(after.as_ref(), TimestampMs(until), most).unwrap();
         found.extend(part.found);
@@ -207,7 +210,8 @@ fn expired<S: StateStore>(store: &S, until: u64, most: usize) -> Vec<ExpiringTup
 fn assert_views_agree(expected: &dyn ReadView, found: &dyn ReadView) {
     assert_eq!(expected.revision(), found.revision());
     let at = expected.revision();
-    let (expects, finds) = (expected.metadata(), found.metadata());
+    let expects = expected.metadata();
+    let finds = found.metadata();
     assert_eq!(expects.schema().unwrap(), finds.schema().unwrap(), "schema at {at}");
     assert_eq!(expects.schema_revision().unwrap(), finds.schema_revision().unwrap(), "schema at {at}");
     assert_eq!(expects.releases().unwrap(), finds.releases().unwrap(), "releases at {at}");
@@ -222,7 +226,8 @@ fn assert_views_agree(expected: &dyn ReadView, found: &dyn ReadView) {
     for tuple in universe() {
         let key = key(&tuple);
         assert_eq!(expected.tuples().lookup(&key).unwrap(), found.tuples().lookup(&key).unwrap(), "{tuple} at {at}");
-        let (resource, relation) = (key.resource.to_string(), key.relation.as_str());
+        let resource = key.resource.to_string();
+        let relation = key.relation.as_str();
         assert_eq!(subjects(expected, &resource, relation), subjects(found, &resource, relation), "{tuple} at {at}");
     }
     for filter in filters() {
@@ -234,7 +239,8 @@ fn assert_views_agree(expected: &dyn ReadView, found: &dyn ReadView) {
 /// Asserts that one reader answers all queries in sequence as the view does, and that a reader of memory only does so
 /// or has no answer.
 fn assert_readers_agree(expected: &dyn ReadView, view: &dyn ReadView) {
-    let (all, in_memory) = (view.reader(StorageTier::Disk), view.reader(StorageTier::Memory));
+    let all = view.reader(StorageTier::Disk);
+    let in_memory = view.reader(StorageTier::Memory);
     for tuple in universe() {
         let key = key(&tuple);
         let found = expected.tuples().lookup(&key).unwrap();
@@ -244,7 +250,8 @@ fn assert_readers_agree(expected: &dyn ReadView, view: &dyn ReadView) {
             Err(StoreError::NotInMemory) => {}
             answer => assert_eq!(answer.unwrap(), found, "{tuple}"),
         }
-        let (resource, relation) = (key.resource.to_string(), key.relation.as_str());
+        let resource = key.resource.to_string();
+        let relation = key.relation.as_str();
         let mut found = subjects(expected, &resource, relation);
         assert_eq!(subjects_of(&*all, &resource, relation), found, "{tuple}");
         let subject_type = &key.subject.object.object_type;
@@ -268,7 +275,8 @@ fn assert_scans_resume_alike(expected: &dyn ReadView, found: &dyn ReadView) {
 }
 
 fn assert_batches_agree<A: StateStore, B: StateStore>(model: &A, store: &B) {
-    let (mut expected, mut found) = (model.batch(), store.batch());
+    let mut expected = model.batch();
+    let mut found = store.batch();
     let some: Vec<_> = universe().iter().step_by(3).map(|tuple| key(tuple)).collect();
     found.fetch(&mut TENANTS.into_iter().flat_map(|tenant| some.iter().map(move |key| (tenant, key)))).unwrap();
     for from in 0..=model.applied().index() {

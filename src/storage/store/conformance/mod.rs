@@ -188,7 +188,8 @@ pub(super) fn subjects(view: &dyn ReadView, resource: &str, relation: &str) -> V
 }
 
 pub(super) fn subjects_of(reader: &dyn TupleReader, resource: &str, relation: &str) -> Vec<(String, Qualifiers)> {
-    let (mut found, relation) = (Vec::new(), RelationName::new(relation).unwrap());
+    let mut found = Vec::new();
+    let relation = RelationName::new(relation).unwrap();
     reader.subjects(&object(resource), &relation, &mut |row| note_subject(&mut found, row)).unwrap();
     found
 }
@@ -199,7 +200,8 @@ pub(super) fn subjects_of_type(
     relation: &str,
     subject_type: &TypeName,
 ) -> Vec<(String, Qualifiers)> {
-    let (mut found, relation) = (Vec::new(), RelationName::new(relation).unwrap());
+    let mut found = Vec::new();
+    let relation = RelationName::new(relation).unwrap();
     let visit = &mut |row: SubjectRow<'_>| note_subject(&mut found, row);
     reader.subjects_of_type(&object(resource), &relation, subject_type, visit).unwrap();
     found
@@ -224,7 +226,8 @@ pub(super) fn changes<S: StateStore>(store: &S, tenant: StoreId, after: u64, thr
 pub(super) fn change(op_id: u128, texts: &[&str]) -> ChangeRecord {
     let update = |text: &&str| TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key(text)) };
     let updates = texts.iter().map(update).collect();
-    let (metadata_json, time) = (format!("{{\"op\":{op_id}}}"), None);
+    let metadata_json = format!("{{\"op\":{op_id}}}");
+    let time = None;
     ChangeRecord { op_id, updates, schema_changed: op_id % 2 == 1, metadata_json, time, author: None }
 }
 
@@ -236,8 +239,11 @@ pub(super) fn counter(name: &str) -> Counter {
 /// Keeps a schema beside the active one, and `most` of those before it.
 pub(super) fn keep<B: StateBatch>(batch: &mut B, store: StoreId, at: Revision, most: usize) {
     let mut releases = batch.releases(store).unwrap().as_deref().cloned().unwrap_or_default();
-    let (written_at, text) = (rev(at.index() / 2), format!("kept {at}"));
-    let (id, hash, bytes) = (SchemaVersionId::new(written_at, &text), text_hash(&text), text.len() as u64);
+    let written_at = rev(at.index() / 2);
+    let text = format!("kept {at}");
+    let id = SchemaVersionId::new(written_at, &text);
+    let hash = text_hash(&text);
+    let bytes = text.len() as u64;
     releases.kept.drain(..releases.kept.len().saturating_sub(most));
     releases.kept.push(KeptSchema { id, kept_at: at, hash, bytes, released: most == 1 });
     batch.keep_schema(store, at, written_at, &text).unwrap();

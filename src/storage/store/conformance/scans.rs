@@ -22,7 +22,8 @@ pub(super) fn scans_follow_the_filter<S: StateStore>(store: &S) {
     let doc = || Some(TypeName::new("doc").unwrap());
     let viewer = || Some(RelationName::new("viewer").unwrap());
     let group = |relation| {
-        let (subject_type, subject_id) = (TypeName::new("group").unwrap(), Some(ObjectId::new("g").unwrap()));
+        let subject_type = TypeName::new("group").unwrap();
+        let subject_id = Some(ObjectId::new("g").unwrap());
         Some(SubjectFilter { subject_type, subject_id, relation })
     };
     let user = |id: &str| Some(SubjectFilter { subject_id: Some(ObjectId::new(id).unwrap()), ..user_subjects() });

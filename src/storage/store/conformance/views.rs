@@ -44,7 +44,8 @@ pub(super) fn last_write_of_a_revision_wins<S: StateStore>(store: &S) {
 }
 
 pub(super) fn stores_are_apart<S: StateStore>(store: &S) {
-    let (low, high) = (StoreId::new(7), StoreId::new(8));
+    let low = StoreId::new(7);
+    let high = StoreId::new(8);
     let mut batch = store.batch();
     for (tenant, text) in [(low, "doc:a#viewer@user:x"), (high, "doc:a#viewer@user:y")] {
         batch.put(tenant, rev(1), &Tuple::unqualified(key(text))).unwrap();

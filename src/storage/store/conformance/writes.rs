@@ -42,8 +42,8 @@ pub(super) fn releases_are_versions<S: StateStore>(store: &S) {
         releases.iter().flat_map(|releases| &releases.kept).map(|kept| kept.kept_at.index()).collect()
     };
     assert_eq!([kept(2), kept(3), kept(4), kept(6)], [vec![], vec![3], vec![3], vec![3, 5]]);
-    let (first, enforced) =
-        (view(6).metadata().kept_schema(rev(3)).unwrap().unwrap(), view(6).metadata().schema().unwrap().unwrap());
+    let first = view(6).metadata().kept_schema(rev(3)).unwrap().unwrap();
+    let enforced = view(6).metadata().schema().unwrap().unwrap();
     assert_eq!((first.revision, first.written_at, &*first.text), (rev(3), rev(1), "kept 3"));
     assert_eq!((enforced.revision, enforced.id()), (rev(6), first.id()), "it keeps its name");
     assert_eq!(view(6).metadata().releases().unwrap().unwrap().kept(first.id()).map(|kept| kept.kept_at), Some(rev(3)));
@@ -229,7 +229,8 @@ pub(super) fn models_stay<S: StateStore>(store: &S) {
         (listed(8, all, 2), listed(8, rev(5), 9), listed(6, all, 9)),
         (vec![id(7), id(5)], vec![id(2)], vec![id(5), id(2)])
     );
-    let (now, before) = (view(8), view(6));
+    let now = view(8);
+    let before = view(6);
     assert_eq!(now.metadata().models().find(id(7)).unwrap(), Some(rev(7)));
     assert_eq!(
         (before.metadata().models().find(id(7)).unwrap(), before.metadata().models().find(id(2)).unwrap()),

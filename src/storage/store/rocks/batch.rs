@@ -60,9 +60,13 @@ impl<'a> RocksBatch<'a> {
     pub(super) fn new(generation: Arc<DatabaseInstance>, permit: WriterPermit<'a>) -> Self {
         let order = WriteOrder::above(generation.retained());
         let expirations = generation.indexes_expirations();
-        let (batch, tuples) = (WriteBatch::default(), HashMap::new());
-        let (schemas, counters, releases) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (requests, request_order) = (HashMap::new(), BTreeSet::new());
+        let batch = WriteBatch::default();
+        let tuples = HashMap::new();
+        let schemas = BTreeMap::new();
+        let counters = BTreeMap::new();
+        let releases = BTreeMap::new();
+        let requests = HashMap::new();
+        let request_order = BTreeSet::new();
         Self {
             generation,
             batch,
@@ -89,7 +93,8 @@ impl<'a> RocksBatch<'a> {
         store: StoreId,
         at: Revision,
         key: &TupleKey,
-        (what, time): (Option<&Qualifiers>, Option<TimestampMs>),
+        what: Option<&Qualifiers>,
+        time: Option<TimestampMs>,
     ) -> Result<(), StoreError> {
         self.order.note(at);
         let value = values::encode_version(what, time)?;
@@ -277,13 +282,13 @@ impl StateBatch for RocksBatch<'_> {
         tuple: &Tuple,
         time: Option<TimestampMs>,
     ) -> Result<(), StoreError> {
-        self.write(store, at, &tuple.key, (Some(&tuple.qualifiers), time))?;
+        self.write(store, at, &tuple.key, Some(&tuple.qualifiers), time)?;
         self.permit.note(store, at, || StoreChange::Put(tuple.clone()));
         Ok(())
     }
 
     fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
-        self.write(store, at, key, (None, None))?;
+        self.write(store, at, key, None, None)?;
         self.permit.note(store, at, || StoreChange::Delete(key.clone()));
         Ok(())
     }
@@ -357,7 +362,7 @@ impl StateBatch for RocksBatch<'_> {
     fn put_write_record(&mut self, store: StoreId, at: Revision, record: &WriteRecord) -> Result<(), StoreError> {
         self.order.note(at);
         // It has no version that would ever be counted down.
-        write_times::keep_record(&self.generation, &mut self.batch, (store, at), 1, record)
+        write_times::keep_record(&self.generation, &mut self.batch, store, at, 1, record)
     }
 
     fn put_request(&mut self, store: StoreId, key: &IdempotencyKey, record: &RequestRecord) -> Result<(), StoreError> {
@@ -387,7 +392,8 @@ impl StateBatch for RocksBatch<'_> {
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> Result<(), StoreError> {
-        let (family, record) = (self.generation.handle(Family::Meta), meta_record(key).key());
+        let family = self.generation.handle(Family::Meta);
+        let record = meta_record(key).key();
         if Mutant::IndexBeforeData.is_on() {
             return self.generation.db().put_cf(family, record, value).map_err(engine);
         }

@@ -34,7 +34,7 @@ pub(super) fn create(
     }
     let building = building_path(into)?;
     data_folder::remove_folder(&building)?;
-    let made = build(db, store, earlier, (&building, into));
+    let made = build(db, store, earlier, &building, into);
     if made.is_err() {
         // An unfinished checkpoint wastes disk space, which may be short. If its removal fails now, the next start
         // removes it.
@@ -47,7 +47,8 @@ fn build(
     db: &Database,
     store: &StoreOptions,
     earlier: EarlierCheckpoint<'_>,
-    (building, into): (&Path, &Path),
+    building: &Path,
+    into: &Path,
 ) -> Result<CheckpointInfo, StoreError> {
     Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(building)).map_err(engine)?;
     let (retained, applied) = {
@@ -56,7 +57,8 @@ fn build(
     };
     remove_diagnostics(building)?;
     let known = EarlierTables::new(earlier);
-    let (mut entries, mut hashed) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut hashed = 0;
     for name in data_folder::names(building)? {
         let path = building.join(&name);
         if let Some(entry) = known.find(&path, &name) {
@@ -91,7 +93,8 @@ impl<'a> EarlierTables<'a> {
     /// the file, so no other file can have its inode.
     fn find(&self, path: &Path, name: &str) -> Option<&'a FileEntry> {
         let entry = *self.tables.get(name)?;
-        let (old, new) = (fs::metadata(self.dir.join(name)).ok()?, fs::metadata(path).ok()?);
+        let old = fs::metadata(self.dir.join(name)).ok()?;
+        let new = fs::metadata(path).ok()?;
         let same = (old.dev(), old.ino(), entry.bytes) == (new.dev(), new.ino(), new.len());
         same.then_some(entry)
     }

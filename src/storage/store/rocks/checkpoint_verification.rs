@@ -51,7 +51,8 @@ struct Totals {
 /// in the folder. `progress` gets the number of records that were read, and the estimated number of all.
 pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Inspection, StoreError> {
     let db = open_read_only(dir, &StoreOptions::default(), &Cache::new_lru_cache(CACHE_BYTES))?;
-    let (retained, scan) = (read_retained(&db)?, Scan::new(&db, progress)?);
+    let retained = read_retained(&db)?;
+    let scan = Scan::new(&db, progress)?;
     let totals = tuples(&scan, ScanOrder::ByResource)?;
     if totals != tuples(&scan, ScanOrder::BySubject)? {
         let what = "the relationships by resource and by subject are not the same".to_owned();
@@ -71,13 +72,17 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
         keys::decode_change_key(key)?;
         codec::decode_change(value).map(drop)
     })?;
-    scan.walk(Family::Meta, &mut |key, value| match expiration_index::is_entry(key) {
-        true => expiration_index::decode_entry(key).map(drop),
-        false => store_catalog::check(key, value)
-            .and(schema_releases::check(key, value))
-            .and(openfga_models::check(key, value)),
+    scan.walk(Family::Meta, &mut |key, value| {
+        if expiration_index::is_entry(key) {
+            expiration_index::decode_entry(key).map(drop)
+        } else {
+            store_catalog::check(key, value)
+                .and(schema_releases::check(key, value))
+                .and(openfga_models::check(key, value))
+        }
     })?;
-    let (mut requests, mut places) = (0_u64, 0_u64);
+    let mut requests = 0_u64;
+    let mut places = 0_u64;
     scan.walk(Family::Requests, &mut |key, value| {
         if key_values::is_entry(key) {
             return Ok(()); // Its owner validates it.
@@ -105,7 +110,8 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
 }
 
 fn tuples(scan: &Scan<'_>, order: ScanOrder) -> Result<Totals, StoreError> {
-    let (mut totals, mut newest) = (Totals::default(), Vec::new());
+    let mut totals = Totals::default();
+    let mut newest = Vec::new();
     scan.walk(Family::of_tuples(order), &mut |key, value| {
         let (tuple, at) = keys::split_version(order, key)?;
         let names = keys::decode_names(order, tuple)?;

@@ -42,8 +42,10 @@ pub(super) fn merge_small_files(generation: &DatabaseInstance) -> Result<(), Sto
         files.sort_by(|a, b| a.start_key.cmp(&b.start_key));
         let sizes: Vec<usize> = files.iter().map(|file| file.size).collect();
         for row in worth_merging(&sizes) {
-            let (first, last): (&LiveFile, &LiveFile) = (&files[row.start], &files[row.end - 1]);
-            let (from, to) = (first.start_key.as_deref(), last.end_key.as_deref());
+            let first: &LiveFile = &files[row.start];
+            let last: &LiveFile = &files[row.end - 1];
+            let from = first.start_key.as_deref();
+            let to = last.end_key.as_deref();
             generation.db().compact_range_cf_opt(generation.handle(family), from, to, &options);
         }
     }
@@ -93,7 +95,8 @@ mod tests {
 
     #[test]
     fn files_stay_few_and_are_not_written_often() {
-        let (mut files, mut written) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut written = 0;
         for _ in 0..10_000 {
             files.extend([1_usize]);
             for row in worth_merging(&files).into_iter().rev() {

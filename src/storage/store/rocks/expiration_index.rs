@@ -88,7 +88,8 @@ pub(super) fn expired(
 ) -> Result<ExpiredPage, StoreError> {
     let after = after.map(entry_of);
     let mut iterator = entries(generation, after.as_deref(), until);
-    let (mut looked, mut next) = (Vec::new(), None);
+    let mut looked = Vec::new();
+    let mut next = None;
     while let Some(key) = iterator.key() {
         if after.as_deref() != Some(key) {
             if looked.len() == most {
@@ -100,7 +101,8 @@ pub(super) fn expired(
         iterator.next();
     }
     iterator.status().map_err(engine)?;
-    let (mut found, mut without_meaning) = (Vec::with_capacity(looked.len()), WriteBatch::default());
+    let mut found = Vec::with_capacity(looked.len());
+    let mut without_meaning = WriteBatch::default();
     for (it, is_newest) in looked.iter().zip(are_newest(generation, &looked)?) {
         if is_newest {
             found.push(it.clone());
@@ -123,7 +125,8 @@ pub(super) fn count(
     most: usize,
 ) -> Result<usize, StoreError> {
     let after = after.map(entry_of);
-    let (mut iterator, mut count) = (entries(generation, after.as_deref(), until), 0);
+    let mut iterator = entries(generation, after.as_deref(), until);
+    let mut count = 0;
     while count < most
         && let Some(key) = iterator.key()
     {
@@ -176,7 +179,9 @@ pub(super) fn take_up(generation: &DatabaseInstance) -> Result<bool, StoreError>
         // The position after all versions of the tuple: none has index 0.
         iterator.seek(keys::versioned(last, Revision::ZERO));
     }
-    let (mut batch, mut tuple, mut passed) = (WriteBatch::default(), last.to_vec(), 0);
+    let mut batch = WriteBatch::default();
+    let mut tuple = last.to_vec();
+    let mut passed = 0;
     while let Some((key, value)) = iterator.item() {
         let (of, _) = keys::split_version(ORDER, key)?;
         if of != tuple {
@@ -247,7 +252,8 @@ mod tests {
 
     /// The expired tuples, found part by part, and the number of entries.
     fn found(store: &RocksStore, most: usize) -> (Vec<(u64, String)>, usize) {
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let part = store.expired(after.as_ref(), TimestampMs(u64::MAX), most).unwrap();
             found.extend(part.found.into_iter().map(|it| (it.expires_at.0, it.key.to_string())));

@@ -131,7 +131,8 @@ impl Collector {
         options.set_exclusive_manual_compaction(false);
         let changelog = generation.handle(Family::Changelog);
         for (store, through) in std::mem::take(&mut self.emptied) {
-            let (first, last) = (keys::change_key(store, Revision::ZERO), keys::change_key(store, through));
+            let first = keys::change_key(store, Revision::ZERO);
+            let last = keys::change_key(store, through);
             generation.db().compact_range_cf_opt(changelog, Some(first), Some(last), &options);
         }
         log_debug!(removed = self.removed, through = %self.through, "freed the disk space of old history");
@@ -170,7 +171,8 @@ fn collect_tuples(generation: &DatabaseInstance, limit: Revision) -> Result<Opti
     };
     let mut part = CollectedPart { store, through: first, removed: 0 };
     let mut newest: BTreeMap<TupleKey, LastChange> = BTreeMap::new();
-    let (mut updates, mut time) = (0, None);
+    let mut updates = 0;
+    let mut time = None;
     let mut writes = write_times::CollectedWrites::default();
     while let Some((key, value)) = iterator.item() {
         let (of, at) = keys::split_change_key(key)?;
@@ -222,7 +224,8 @@ fn remove_versions(
     batch: &mut WriteBatch,
 ) -> Result<u64, StoreError> {
     const ORDERS: [ScanOrder; 2] = [ScanOrder::ByResource, ScanOrder::BySubject];
-    let (mut removed, mut by_write) = (0, BTreeMap::<Revision, u64>::new());
+    let mut removed = 0;
+    let mut by_write = BTreeMap::<Revision, u64>::new();
     // One iterator for all tuples: opening one costs more than reading with it.
     let mut shared = iterate_tuples(
         generation.db(),
@@ -248,10 +251,10 @@ fn remove_versions(
         }
         for Version { at, qualifiers, written } in versions {
             let found = keys::versioned(by_resource.bytes(), at);
-            let (by_resource, by_subject) =
-                (generation.handle(Family::TuplesByResource), keys::versioned(by_subject.bytes(), at));
+            let by_resource = generation.handle(Family::TuplesByResource);
+            let by_subject = keys::versioned(by_subject.bytes(), at);
             if let Some(qualifiers) = qualifiers.as_ref().filter(|_| at == newest) {
-                if let Some(value) = write_times::taken_over(generation, (at, qualifiers, written), time)? {
+                if let Some(value) = write_times::taken_over(generation, at, qualifiers, written, time)? {
                     batch.put_cf(by_resource, found, &value);
                     batch.put_cf(generation.handle(Family::TuplesBySubject), by_subject, value);
                 }
@@ -385,8 +388,11 @@ mod tests {
     #[test]
     fn the_oldest_reader_counts_until_all_of_its_revision_are_gone() {
         let pins = Arc::new(Pins::default());
-        let (at, newer) = (Revision::new(3), Revision::new(9));
-        let (first, second, third) = (pins.pin(at), pins.pin(newer), pins.pin(at));
+        let at = Revision::new(3);
+        let newer = Revision::new(9);
+        let first = pins.pin(at);
+        let second = pins.pin(newer);
+        let third = pins.pin(at);
         assert_eq!(pins.oldest(), Some(at));
         drop(first);
         assert_eq!(pins.oldest(), Some(at));

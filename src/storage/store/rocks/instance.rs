@@ -128,12 +128,15 @@ impl DatabaseInstance {
 
     fn from_database(db: Database, folder: &Arc<DataFolder>, id: GenerationId) -> Result<Self, StoreError> {
         let ReadableRevisions { oldest, applied } = read_retained(&db)?;
-        let (oldest, applied) = (AtomicU64::new(oldest.index()), AtomicU64::new(applied.index()));
+        let oldest = AtomicU64::new(oldest.index());
+        let applied = AtomicU64::new(applied.index());
         let expirations = AtomicBool::new(read_meta(&db, MetaRecord::Expirations)?.is_some());
         let write_times = AtomicU64::new(write_times::unknown_through(&db)?.unwrap_or(LATEST).index());
         let has_releases = AtomicBool::new(schema_releases::any(&db)?);
         let files = InstanceFiles { id, folder: Arc::clone(folder), retired: AtomicBool::new(false) };
-        let (pins, schemas, releases) = (Arc::default(), RwLock::default(), RwLock::default());
+        let pins = Arc::default();
+        let schemas = RwLock::default();
+        let releases = RwLock::default();
         let stores = StoreCache::default();
         Ok(Self { db, applied, oldest, expirations, write_times, pins, schemas, has_releases, releases, stores, files })
     }

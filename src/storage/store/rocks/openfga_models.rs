@@ -64,7 +64,7 @@ pub(super) fn put(
     batch.put_cf(
         generation.handle(Family::Schemas),
         keys::version_key(store, at),
-        values::encode_model(at, written_at, (id, text)),
+        values::encode_model(at, written_at, id, text),
     );
 }
 
@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn the_bytes_are_as_documented() {
-        let (store, id) = (StoreId::new(7), ModelUlid::new(TimestampMs(1), 2));
+        let store = StoreId::new(7);
+        let id = ModelUlid::new(TimestampMs(1), 2);
         let place = key(BY_ID, store, id.to_bytes());
         assert_eq!(place, b"\x46\0\0\0\x07\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\x02");
         assert!(check(&place, &[0; 8]).is_ok() && check(&place, b"x").is_err() && check(&place[..9], &[0; 8]).is_err());
@@ -140,7 +141,8 @@ mod tests {
     fn the_collector_leaves_them_until_their_store_goes() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(RocksStore::open(dir.path(), StoreOptions::default()).unwrap());
-        let (tenant, id) = (StoreId::new(2), |at: u64| ModelUlid::new(TimestampMs(at), 0));
+        let tenant = StoreId::new(2);
+        let id = |at: u64| ModelUlid::new(TimestampMs(at), 0);
         for at in 1..5 {
             let mut batch = store.batch();
             batch.put_model(tenant, (rev(at), rev(at)), id(at), "model").unwrap();

@@ -43,7 +43,8 @@ fn split(key: &[u8]) -> Result<(bool, StoreId, Revision), StoreError> {
     let parse = || {
         let (kind, rest) = key.split_first()?;
         let (store, number) = rest.split_first_chunk::<4>()?;
-        let (store, number) = (StoreId::new(u32::from_be_bytes(*store)), u64::from_be_bytes(number.try_into().ok()?));
+        let store = StoreId::new(u32::from_be_bytes(*store));
+        let number = u64::from_be_bytes(number.try_into().ok()?);
         match *kind {
             RECORDS => Some((true, store, Revision::new(!number))),
             TEXTS => Some((false, store, Revision::new(number))),
@@ -131,8 +132,10 @@ pub(super) fn collect(db: &Database, limit: Revision) -> Result<u64, StoreError>
     // An iterator shows one snapshot, in which every existing text is named. Records come first.
     let mut iterator = db.raw_iterator_cf_opt(meta, options);
     iterator.seek([RECORDS]);
-    let (mut batch, mut removed) = (WriteBatch::default(), 0);
-    let (mut named, mut shown) = (BTreeSet::new(), None);
+    let mut batch = WriteBatch::default();
+    let mut removed = 0;
+    let mut named = BTreeSet::new();
+    let mut shown = None;
     while let Some((key, value)) = iterator.item() {
         let (is_record, store, at) = split(key)?;
         let goes = if is_record { shown == Some(store) } else { !named.contains(&(store, at)) };

@@ -52,7 +52,7 @@ impl<'a> SharedIterator<'a> {
     ) -> Result<Option<LiveVersion>, StoreError> {
         let newest = keys::tuple_key(store, self.order, key, revision);
         self.iterator.seek(&newest);
-        self.found(&self.iterator, &newest, (store, key, revision))
+        self.found(&self.iterator, &newest, store, key, revision)
     }
 
     /// Calls `visit` with the newest version of each of `wanted`, and its position there. Seeks in key order. If a seek
@@ -75,7 +75,7 @@ impl<'a> SharedIterator<'a> {
                 sought = Some(place);
             }
             let (store, key) = wanted[*number];
-            visit(*number, self.found(&self.iterator, place, (store, key, LATEST))?);
+            visit(*number, self.found(&self.iterator, place, store, key, LATEST)?);
         }
         Ok(())
     }
@@ -99,7 +99,7 @@ impl<'a> SharedIterator<'a> {
                 searches += 1;
             }
             let (store, key) = wanted[*number];
-            visit(*number, self.found(&iterator, place, (store, key, LATEST))?);
+            visit(*number, self.found(&iterator, place, store, key, LATEST)?);
         }
         Ok(places.len())
     }
@@ -122,7 +122,9 @@ impl<'a> SharedIterator<'a> {
         &self,
         iterator: &RawIterator<'_>,
         newest: &[u8],
-        (store, key, revision): (StoreId, &TupleKey, Revision),
+        store: StoreId,
+        key: &TupleKey,
+        revision: Revision,
     ) -> Result<Option<LiveVersion>, StoreError> {
         let (tuple, _) = keys::split_version(self.order, newest)?;
         match iterator.item() {

@@ -53,7 +53,8 @@ fn numbered(kind: u8, store: StoreId) -> Vec<u8> {
 
 fn encode(store: &StoreRecord) -> Vec<u8> {
     let StoreRecord { id: _, ulid, name, label, language, created_at } = store;
-    let (format, name) = (if label.is_empty() { FORMAT } else { LABELLED }, name.as_str().as_bytes());
+    let format = if label.is_empty() { FORMAT } else { LABELLED };
+    let name = name.as_str().as_bytes();
     let head = [format, values::schema_format(*language)];
     let mut bytes = [&head[..], &ulid.to_bytes(), &created_at.index().to_be_bytes()].concat();
     if !label.is_empty() {
@@ -80,7 +81,8 @@ fn decode(id: StoreId, value: &[u8]) -> Result<StoreRecord, StoreError> {
         };
         let name = StoreName::kept(std::str::from_utf8(name).ok()?).ok()?;
         let label = std::str::from_utf8(label).ok()?.to_owned();
-        let (ulid, created_at) = (StoreUlid::from_bytes(*ulid), Revision::new(u64::from_be_bytes(*index)));
+        let ulid = StoreUlid::from_bytes(*ulid);
+        let created_at = Revision::new(u64::from_be_bytes(*index));
         Some(StoreRecord { id, ulid, name, label, language, created_at })
     };
     parse().ok_or_else(|| corrupt(format!("a record of {} bytes that is none of a store", value.len())))
@@ -178,7 +180,8 @@ fn list_by(
 
 /// Adds a store.
 pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, store: &StoreRecord) {
-    let (meta, number) = (generation.handle(Family::Meta), store.id.get().to_be_bytes());
+    let meta = generation.handle(Family::Meta);
+    let number = store.id.get().to_be_bytes();
     batch.put_cf(meta, numbered(BY_NUMBER, store.id), encode(store));
     batch.put_cf(meta, key(BY_ID, &store.ulid.to_bytes()), number);
     batch.put_cf(meta, key(BY_NAME, store.name.as_str().as_bytes()), number);
@@ -333,7 +336,8 @@ mod tests {
 
     #[test]
     fn what_was_read_before_a_deletion_is_not_kept_after_it() {
-        let (known, store) = (StoreCache::default(), StoreRecord { id: StoreId::new(7), ..StoreRecord::of_default() });
+        let known = StoreCache::default();
+        let store = StoreRecord { id: StoreId::new(7), ..StoreRecord::of_default() };
         let called = StoreRef::Ulid(StoreUlid::DEFAULT);
         let unread = || -> Result<Option<StoreRecord>, StoreError> { panic!("it is known") };
         assert_eq!(known.find(&called, || Ok(None)).expect("read"), None);

@@ -183,7 +183,7 @@ pub(super) fn encode_schema(SchemaValue { language, model, brought_by, text }: &
 }
 
 /// Encodes a model.
-pub(super) fn encode_model(at: Revision, written_at: Revision, (id, text): (ModelUlid, &str)) -> Vec<u8> {
+pub(super) fn encode_model(at: Revision, written_at: Revision, id: ModelUlid, text: &str) -> Vec<u8> {
     encode_schema(&SchemaValue {
         language: Language::Openfga,
         model: Some(id),
@@ -311,11 +311,11 @@ mod tests {
         assert_eq!(encode_schema(&schema(3)), b"\x81\0\0\0\0\0\0\0\x03x");
         let id = ModelUlid::new(TimestampMs(1), 2);
         let five = Revision::new(5);
-        let model = encode_model(five, five, (id, "x"));
+        let model = encode_model(five, five, id, "x");
         assert_eq!(model, b"\x02\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\x02x");
         let read = decode_schema(&model).unwrap();
         assert_eq!((read.model(), read.stored(five).language), (Some(id), Language::Openfga));
-        let earlier = encode_model(five, Revision::new(3), (id, "x"));
+        let earlier = encode_model(five, Revision::new(3), id, "x");
         assert_eq!(earlier[..10], *b"\x82\0\0\0\0\0\0\0\x03\0");
         assert_eq!(decode_schema(&earlier).unwrap().stored(five).written_at.index(), 3);
         assert!(is_model(&earlier));

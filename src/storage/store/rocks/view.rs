@@ -120,7 +120,8 @@ impl ViewMetadata for RocksView {
     }
 
     fn schema_revision(&self) -> Result<Option<Revision>, StoreError> {
-        let (newest, at) = (self.generation.newest_schema(self.store)?, self.pin.revision());
+        let newest = self.generation.newest_schema(self.store)?;
+        let at = self.pin.revision();
         if newest.is_none_or(|newest| newest <= at) {
             return Ok(newest);
         }
@@ -128,7 +129,8 @@ impl ViewMetadata for RocksView {
     }
 
     fn releases(&self) -> Result<Option<Arc<SchemaReleases>>, StoreError> {
-        let (newest, revision) = (self.generation.newest_releases(self.store)?, self.pin.revision());
+        let newest = self.generation.newest_releases(self.store)?;
+        let revision = self.pin.revision();
         let shown = match newest {
             Some((at, _)) if at > revision => schema_releases::newest(self.generation.db(), self.store, revision)?,
             Some(_) | None => newest,
@@ -194,7 +196,8 @@ impl<'a> RocksReader<'a> {
     fn walk(
         &self,
         order: ScanOrder,
-        (within, span): (&Prefix, SeekRange),
+        within: &Prefix,
+        span: SeekRange,
         from: &[u8],
         rows: usize,
         visit: &mut Visit<'_>,
@@ -218,7 +221,7 @@ impl<'a> RocksReader<'a> {
 
     /// Visits the subjects of tuples whose keys begin with `within`, which must be at least a whole group prefix.
     fn rows(&self, within: &Prefix, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.walk(ScanOrder::ByResource, (within, SeekRange::OneGroup), within.bytes(), usize::MAX, visit).map(drop)
+        self.walk(ScanOrder::ByResource, within, SeekRange::OneGroup, within.bytes(), usize::MAX, visit).map(drop)
     }
 }
 
@@ -268,7 +271,7 @@ impl TupleReader for RocksReader<'_> {
         if prefix.end().is_some_and(|end| *from >= *end) {
             return Ok(None);
         }
-        let last = self.walk(order, (&prefix, span), from, rows, &mut matching(order, filter, visit))?;
+        let last = self.walk(order, &prefix, span, from, rows, &mut matching(order, filter, visit))?;
         last.map(|tuple| keys::decode_names(order, &tuple)?.to_key(order)).transpose()
     }
 
@@ -308,7 +311,8 @@ fn subject_rows(
 
 /// The longest common prefix, in `order`, of all keys that `filter` can match.
 pub(super) fn narrowest(store: StoreId, order: ScanOrder, filter: &TupleFilter) -> (Prefix, SeekRange) {
-    let (mut prefix, mut count) = (Prefix::new(store), 0);
+    let mut prefix = Prefix::new(store);
+    let mut count = 0;
     for part in order.fixed(filter) {
         prefix = prefix.name(part);
         count += 1;

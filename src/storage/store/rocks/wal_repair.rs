@@ -40,7 +40,8 @@ pub(super) fn end_at_holes(database: &Path) -> Result<(), StoreError> {
 
 /// The offset of the first record that is replaced by zeros. The engine finds all other damage.
 fn hole(mut file: impl Read) -> io::Result<Option<u64>> {
-    let (mut block, mut begins) = (Vec::with_capacity(BLOCK), 0);
+    let mut block = Vec::with_capacity(BLOCK);
+    let mut begins = 0;
     loop {
         block.clear();
         file.by_ref().take(BLOCK as u64).read_to_end(&mut block)?;
@@ -72,7 +73,9 @@ mod tests {
     #[test]
     fn only_zeros_in_place_of_a_record_are_a_hole() {
         let hole = |file: &[&[u8]]| hole(file.concat().as_slice()).unwrap();
-        let (small, whole, short) = (record(20), record(BLOCK - HEADER), record(BLOCK - HEADER - 6));
+        let small = record(20);
+        let whole = record(BLOCK - HEADER);
+        let short = record(BLOCK - HEADER - 6);
         assert_eq!(hole(&[]), None);
         assert_eq!(hole(&[&small, &small]), None, "its content is all zeros, which is no hole");
         assert_eq!(hole(&[&small, &small[..9]]), None, "torn");

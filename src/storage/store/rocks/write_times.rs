@@ -103,7 +103,8 @@ fn kept(generation: &DatabaseInstance, store: StoreId, at: Revision) -> Result<O
 pub(super) fn keep_record(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,
-    (store, at): (StoreId, Revision),
+    store: StoreId,
+    at: Revision,
     versions: u64,
     record: &WriteRecord,
 ) -> Result<(), StoreError> {
@@ -122,7 +123,7 @@ pub(super) fn release(
     for (at, count) in removed {
         match kept(generation, store, at)? {
             Some((versions, record)) if versions > count => {
-                keep_record(generation, batch, (store, at), versions - count, &record)?;
+                keep_record(generation, batch, store, at, versions - count, &record)?;
             }
             Some(_) => key_values::put(generation, batch, &place_of(store, at), None),
             None => {}
@@ -169,7 +170,7 @@ impl CollectedWrites {
         }
         for (at, record) in self.records {
             if let Some(count) = versions.get(&at) {
-                keep_record(generation, batch, (store, at), *count, &record)?;
+                keep_record(generation, batch, store, at, *count, &record)?;
             }
         }
         Ok(())
@@ -180,7 +181,9 @@ impl CollectedWrites {
 /// it stays as it is.
 pub(super) fn taken_over(
     generation: &DatabaseInstance,
-    (at, qualifiers, written): (Revision, &Qualifiers, Option<TimestampMs>),
+    at: Revision,
+    qualifiers: &Qualifiers,
+    written: Option<TimestampMs>,
     time: Option<TimestampMs>,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let is_known = generation.write_times().is_some_and(|unknown| at > unknown);

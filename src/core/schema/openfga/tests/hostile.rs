@@ -11,7 +11,8 @@ fn nesting_and_length_are_bounded() {
     let deep = |n: usize| with_definition(&format!("{}aaa{}", "(aaa or ".repeat(n), ")".repeat(n)));
     assert!(parse(&deep(limits::REWRITE_DEPTH - 1)).is_ok());
     let json = |n: usize| {
-        let (begin, end) = (r#"{"union": {"child": [{"this": {}}, "#.repeat(n), "]}}".repeat(n));
+        let begin = r#"{"union": {"child": [{"this": {}}, "#.repeat(n);
+        let end = "]}}".repeat(n);
         format!(
             r#"{{"type_definitions": [{{"type": "a", "relations": {{"r": {begin}{{"this": {{}}}}{end}}},
                  "metadata": {{"relations": {{"r": {{"directly_related_user_types": [{{"type": "a"}}]}}}}}}}}]}}"#

@@ -96,7 +96,8 @@ fn no_beginning_of_a_text_panics() {
 }
 
 fn tuple(relation: &str, of: &str, id: &str) -> Tuple {
-    let (resource, relation) = (ObjectRef::new("doc", "a").unwrap(), RelationName::new(relation).unwrap());
+    let resource = ObjectRef::new("doc", "a").unwrap();
+    let relation = RelationName::new(relation).unwrap();
     Tuple::unqualified(TupleKey { resource, relation, subject: SubjectRef::new(of, id, "").unwrap() })
 }
 
@@ -131,7 +132,8 @@ fn a_permission_depends_on_the_attribute_of_every_type_of_subject() {
 
 #[test]
 fn a_set_that_becomes_single_is_a_change() {
-    let (set, single) = (schema("attribute size: set<int>"), schema("attribute size: int"));
+    let set = schema("attribute size: set<int>");
+    let single = schema("attribute size: int");
     let changes = diff(&set, &single).unwrap();
     let [SchemaChange::SubjectTypeRemoved(before, _), SchemaChange::SubjectTypeAdded(after, _)] = &changes[..] else {
         panic!("{changes:?}");

@@ -131,14 +131,14 @@ impl Run {
         };
         if random.one_in(10) {
             let other = schema(Some(self.schema), vec![]);
-            let body = ingest(1, self.schema, (&from, &to), last.values().map(change).collect());
+            let body = ingest(1, self.schema, &from, &to, last.values().map(change).collect());
             assert_eq!(self.apply(other), Outcome::Done);
             self.schema = self.index;
             // Refused for the outdated schema, or because the rows were stored before and only the answer was lost.
             let outcome = self.apply(body);
             assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
         }
-        let body = ingest(1, self.schema, (&from, &to), last.values().map(change).collect());
+        let body = ingest(1, self.schema, &from, &to, last.values().map(change).collect());
         match self.apply(body) {
             Outcome::SourceChanged(_) => {
                 for (version, row, what) in last.into_values() {
@@ -170,14 +170,17 @@ impl Run {
 
 /// Whether the relationships were right all the time, and at the end.
 fn is_right(seed: u64) -> bool {
-    let (mut random, mut origin, mut run) = (Random(seed), Origin::default(), Run::new());
+    let mut random = Random(seed);
+    let mut origin = Origin::default();
+    let mut run = Run::new();
     let mut position: Offsets = [0; 2 * TOPICS];
     for _ in 0..STEPS {
         if random.one_in(2) {
             origin.step(&mut random);
             continue;
         }
-        let (topic, most) = (random.next(TOPICS), 1 + random.next(6));
+        let topic = random.next(TOPICS);
+        let most = 1 + random.next(6);
         let events = &origin.topics[topic][offset(&position, topic)..];
         let events = events[..events.len().min(most)].to_vec();
         if events.is_empty() {

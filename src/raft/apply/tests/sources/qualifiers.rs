@@ -58,7 +58,9 @@ fn wanted(rows: &Rows, now: u64) -> Option<Qualifiers> {
 #[test]
 fn the_way_that_lasts_longest_counts_whatever_happened_before() {
     for seed in 0..SEEDS {
-        let (mut random, mut log, mut rows) = (Random(seed), Memory::sending(), Rows::new());
+        let mut random = Random(seed);
+        let mut log = Memory::sending();
+        let mut rows = Rows::new();
         for step in 0..STEPS as u64 {
             let mut changes = Vec::new();
             for name in (0..ROWS).filter(|_| random.one_in(3)).map(|row| row.to_string()).collect::<Vec<_>>() {
@@ -77,9 +79,10 @@ fn the_way_that_lasts_longest_counts_whatever_happened_before() {
             if random.one_in(2) {
                 changes.reverse();
             }
-            let (from, to) = (step.to_be_bytes(), (step + 1).to_be_bytes());
+            let from = step.to_be_bytes();
+            let to = (step + 1).to_be_bytes();
             let from = if step == 0 { b"0".as_slice() } else { &from };
-            let taken = log.apply(ingest(1, 1, (from, &to), changes));
+            let taken = log.apply(ingest(1, 1, from, &to, changes));
             assert!(matches!(taken, Outcome::SourceChanged(_)), "{taken:?}");
             let found = dump(&*log.store).tuples.into_iter().map(|row| row.tuple.qualifiers);
             // Expired relationships count as removed.

@@ -193,7 +193,8 @@ fn an_inspection_reads_everything_and_compares_both_orders() {
     let found =
         inspect_checkpoint(&sent.path().join("whole"), &|read, all| reports.borrow_mut().push((read, all))).unwrap();
     let reports = reports.into_inner();
-    let ((first, all_at_first), (last, all_at_last)) = (reports[0], reports[reports.len() - 1]);
+    let (first, all_at_first) = reports[0];
+    let (last, all_at_last) = reports[reports.len() - 1];
     assert!(reports.is_sorted() && first == found.versions && all_at_first > 2 * first, "{reports:?}");
     assert!(last > 2 * first && last <= all_at_last, "{reports:?}");
     let live = all(&*store.view(STORE, rev(50)).unwrap()).len() as u64;

@@ -43,11 +43,13 @@ fn write_sample(store: &RocksStore, through: u64) {
 /// Asserts that all remaining data is needed. At or below the oldest readable revision, there is at most one version of
 /// each tuple, schema and set of counters, no tombstone, and no change.
 fn assert_nothing_to_collect(store: &RocksStore) {
-    let (generation, oldest) = (store.generation(), store.oldest());
+    let generation = store.generation();
+    let oldest = store.oldest();
     let mut orders = Vec::new();
     for order in [ScanOrder::ByResource, ScanOrder::BySubject] {
         let family = generation.handle(Family::of_tuples(order));
-        let (mut kept, mut found) = (None, Vec::new());
+        let mut kept = None;
+        let mut found = Vec::new();
         for (key, value) in generation.db().iterator_cf(family, rocksdb::IteratorMode::Start).map(Result::unwrap) {
             let (tuple, at) = keys::split_version(order, &key).unwrap();
             let names = keys::decode_names(order, tuple).unwrap().to_key(order).unwrap();
@@ -162,7 +164,8 @@ proptest! {
 fn a_killed_process_goes_on_with_its_collection() {
     let (store, dir) = fresh();
     write_sample(&store, 120);
-    let (expected, store) = (model(120), Arc::new(store));
+    let expected = model(120);
+    let store = Arc::new(store);
     let mut collector = Collector::new(Arc::clone(&store));
     let mut images = 0;
     loop {
@@ -287,7 +290,8 @@ fn a_reader_and_the_collector_never_cross() {
         Ok(())
     };
     let list = |after: Revision| {
-        let (applied, mut found) = (store.applied(), Vec::new());
+        let applied = store.applied();
+        let mut found = Vec::new();
         store.changes(STORE, after, applied, &mut |at, _| {
             found.push(at);
             ControlFlow::Continue(())
@@ -326,7 +330,8 @@ fn write_entry_and_expire(store: &RocksStore, entry: &Entry, at: Revision) {
 #[test]
 fn what_a_view_shows_waits_for_it() {
     let (store, _dir) = fresh();
-    let (store, model) = (Arc::new(store), MemoryStore::new());
+    let store = Arc::new(store);
+    let model = MemoryStore::new();
     let mut collector = Collector::new(Arc::clone(&store));
     for n in 1..=20 {
         write_entry(&*store, &Entry::Tuples(STORE, vec![(0, n % 2 == 0), (1, n % 2 == 1)]));
@@ -412,7 +417,8 @@ fn collection_gives_space_back() {
     write(&small, 1);
     write(&store, 40);
     let store = Arc::new(store);
-    let (needed, before) = (table_bytes(&small), table_bytes(&store));
+    let needed = table_bytes(&small);
+    let before = table_bytes(&store);
     assert!(before > 8 * needed, "{before} bytes, {needed} for the newest state");
     write_entry(&*store, &Entry::Expire(1));
     collect(&mut Collector::new(Arc::clone(&store)));
@@ -467,14 +473,16 @@ fn the_time_of_a_write_outlives_its_history() {
         let mut batch = store.batch();
         batch.put(STORE, rev(at), &tuple(at)).unwrap();
         batch.commit(rev(at)).unwrap();
-        let (generation, place) = (store.generation(), keys::change_key(STORE, rev(at)));
+        let generation = store.generation();
+        let place = keys::change_key(STORE, rev(at));
         let version = keys::tuple_key(STORE, ScanOrder::ByResource, &tuple(at).key, rev(at));
         let written = generation.db().get_cf(generation.handle(Family::TuplesByResource), version).unwrap();
         assert_eq!(written.as_deref(), Some(&[1, 1][..]), "as before");
         generation.db().put_cf(generation.handle(Family::Changelog), place, old_change(at)).unwrap();
     }
     let expire = |store: &RocksStore, oldest: u64, keeps_times: bool| {
-        let (mut batch, at) = (store.batch(), rev(store.applied().index() + 1));
+        let mut batch = store.batch();
+        let at = rev(store.applied().index() + 1);
         batch.expire_below(rev(oldest));
         if keeps_times {
             batch.keep_write_times().unwrap();
@@ -493,8 +501,8 @@ fn the_time_of_a_write_outlives_its_history() {
     for (at, own) in [(6, 6_000), (7, 5)] {
         let mut batch = store.batch();
         batch.put_at_time(STORE, rev(at), &tuple(at), Some(TimestampMs(own))).unwrap();
-        let (updates, time) =
-            (vec![TupleUpdate { kind: UpdateKind::Touch, tuple: tuple(at) }], Some(TimestampMs(at * 1_000)));
+        let updates = vec![TupleUpdate { kind: UpdateKind::Touch, tuple: tuple(at) }];
+        let time = Some(TimestampMs(at * 1_000));
         batch.put_change(STORE, rev(at), &ChangeRecord { updates, time, ..ChangeRecord::default() }).unwrap();
         batch.commit(rev(at)).unwrap();
     }
@@ -522,15 +530,17 @@ fn the_record_of_a_write_lasts_as_long_as_one_of_its_tuples() {
     use rand::{RngExt as _, SeedableRng as _};
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(&dir.path().join("data")));
-    let (mut random, mut standing) = (rand::rngs::StdRng::seed_from_u64(9), std::collections::BTreeMap::new());
+    let mut random = rand::rngs::StdRng::seed_from_u64(9);
+    let mut standing = std::collections::BTreeMap::new();
     let author =
         |at: u64| quorate_core::model::Author { key: "hr".into(), reason: format!("ticket {at}"), operation: at };
     for at in 1..=120 {
-        let (mut batch, mut updates) = (store.batch(), Vec::new());
+        let mut batch = store.batch();
+        let mut updates = Vec::new();
         batch.keep_write_times().unwrap();
         for number in 0..12 {
-            let (tuple, dice) =
-                (Tuple::unqualified(key(&format!("doc:{number}#viewer@user:a"))), random.random_range(0..8));
+            let tuple = Tuple::unqualified(key(&format!("doc:{number}#viewer@user:a")));
+            let dice = random.random_range(0..8);
             if dice < 2 {
                 batch.put(STORE, rev(at), &tuple).unwrap();
                 standing.insert(number, at);
@@ -540,7 +550,8 @@ fn the_record_of_a_write_lasts_as_long_as_one_of_its_tuples() {
                 updates.push(TupleUpdate { kind: UpdateKind::Delete, tuple });
             }
         }
-        let (time, author_now) = (Some(TimestampMs(at)), Some(author(at)));
+        let time = Some(TimestampMs(at));
+        let author_now = Some(author(at));
         batch
             .put_change(STORE, rev(at), &ChangeRecord { updates, time, author: author_now, ..ChangeRecord::default() })
             .unwrap();

@@ -133,7 +133,8 @@ fn bytes_of(store: &RocksStore) -> Vec<Pair> {
 
 #[test]
 fn the_same_batches_leave_the_same_bytes() {
-    let ((one, _one_dir), (other, _other_dir)) = (fresh(), fresh());
+    let (one, _one_dir) = fresh();
+    let (other, _other_dir) = fresh();
     write_sample(&one, 40);
     write_sample(&other, 20);
     flush(&other);

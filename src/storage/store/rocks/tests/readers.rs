@@ -160,9 +160,10 @@ fn looking_up_many_at_once_changes_no_answer() {
         let mut batch = store.batch();
         for _ in 0..30 {
             let key = document(random.random_range(0..3_000));
-            match random.random_bool(0.3) {
-                true => batch.delete(STORE, rev(at), &key).unwrap(),
-                false => batch.put(STORE, rev(at), &Tuple::unqualified(key)).unwrap(),
+            if random.random_bool(0.3) {
+                batch.delete(STORE, rev(at), &key).unwrap()
+            } else {
+                batch.put(STORE, rev(at), &Tuple::unqualified(key)).unwrap()
             }
         }
         batch.commit(rev(at)).unwrap();
