@@ -155,12 +155,12 @@ impl Writer {
             let mut flushing = Vec::new();
             for entry in entries.drain(..) {
                 match entry {
-                    Entry::Lines(more, waiter) => {
+                    Entry::Lines(more, cancel_token) => {
                         lines.extend_from_slice(&more);
-                        waiting.extend(waiter);
+                        waiting.extend(cancel_token);
                     }
                     Entry::Wake => {}
-                    Entry::Flush(waiter) => flushing.push(waiter),
+                    Entry::Flush(cancel_token) => flushing.push(cancel_token),
                 }
             }
             let mut is_written = self.write(&lines, &mut waiting).await;
@@ -227,9 +227,9 @@ impl Writer {
 }
 
 fn notify(waiting: &mut Vec<oneshot::Sender<bool>>, is_written: bool) {
-    for waiter in waiting.drain(..) {
+    for cancel_token in waiting.drain(..) {
         // An error means that the caller no longer waits.
-        let _ = waiter.send(is_written);
+        let _ = cancel_token.send(is_written);
     }
 }
 

@@ -102,7 +102,7 @@ fn load(paths: &[PathBuf]) -> Result<Vec<StoreData>, Failure> {
         })?;
         files.push((path.clone(), text));
     }
-    let environment = Environment { files: &Disk, now: wall_clock(), waiter: None };
+    let environment = Environment { files: &Disk, now: wall_clock(), cancel_token: None };
     let mut warnings = Vec::new();
     let data = store_data(&environment, &files, &mut warnings).map_err(refuse)?;
     for warning in &warnings {

@@ -46,11 +46,11 @@ fn variables<'a>(command: &'a Command, known: &mut BTreeSet<&'a str>) {
 /// them otherwise. The remaining words are not repeated, since a key may be among them.
 pub(super) fn in_order(command: &Command, words: &[OsString]) -> Option<String> {
     /// Each attempt parses the whole line.
-    const MOST_WORDS: usize = 32;
+    const MAX_WORDS: usize = 32;
     let words: Vec<&str> = words.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
     let [_, "permission" | "relationship", _, ..] = words[..] else { return None };
     let mut command = command.clone();
-    (3..words.len().min(MOST_WORDS)).find_map(|at| {
+    (3..words.len().min(MAX_WORDS)).find_map(|at| {
         let [a, b, c, ref rest @ ..] = words[at..] else { return None };
         if [a, b, c].iter().any(|word| word.starts_with('-')) {
             return None;

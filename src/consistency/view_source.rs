@@ -65,7 +65,7 @@ pub trait ViewSource: Send + Sync {
     fn level(&self) -> FeatureLevel;
 
     /// Determines the relation of a zookie to this cluster.
-    fn kinship(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
+    fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
         Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
     }
 

@@ -285,7 +285,7 @@ impl ViewSource for ReplicaViews {
         self.settings.borrow().level
     }
 
-    fn kinship(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
+    fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
         if zookie.lineage == self.lineage {
             return Ok(ZookieOrigin::Shared);
         }

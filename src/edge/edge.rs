@@ -296,7 +296,7 @@ impl Shared {
             max_depth: AT_ONCE_DEPTH,
             max_steps: AT_ONCE_STEPS,
             max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
-            waiter: CancelToken::default(),
+            cancel_token: CancelToken::default(),
         }
     }
 

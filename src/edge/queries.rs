@@ -130,7 +130,7 @@ impl Shared {
         }
         let shared = Arc::clone(self);
         let item = item.clone();
-        let work = move |waiter: &CancelToken| shared.check(&item, &Budget::on_behalf_of(waiter.clone()));
+        let work = move |cancel_token: &CancelToken| shared.check(&item, &Budget::on_behalf_of(cancel_token.clone()));
         Box::pin(self.pool.run(PATIENCE, work)).await
     }
 
@@ -183,7 +183,8 @@ impl Shared {
             }
         }
         let shared = Arc::clone(self);
-        let work = move |waiter: &CancelToken| each(&shared, &items, &Budget::on_behalf_of(waiter.clone()), false);
+        let work =
+            move |cancel_token: &CancelToken| each(&shared, &items, &Budget::on_behalf_of(cancel_token.clone()), false);
         self.pool.run(PATIENCE, work).await
     }
 
@@ -195,14 +196,14 @@ impl Shared {
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
         self.note_lookup(|| resource_lookup(&question), freshness);
         let about = question.resource_type.clone();
-        self.list(about, freshness, move |state, waiter| {
+        self.list(about, freshness, move |state, cancel_token| {
             let plan = state.plan_of_list(&question.subject.object);
             let check_context = state.check_context(context);
             let now = check_context.now;
             let mut lookup =
                 ResourceLookup::new(plan, question.clone(), check_context, now, 0, LookupBudget::default())?;
             gather(|| {
-                let turn = BatchContext { now: state.now(), waiter: waiter.clone() };
+                let turn = BatchContext { now: state.now(), cancel_token: cancel_token.clone() };
                 lookup.next_batch(plan, &state.view, &turn, usize::MAX)
             })
         })
@@ -218,11 +219,17 @@ impl Shared {
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&question), freshness);
         let about = question.resource.object_type.clone();
-        self.list(about, freshness, move |state, waiter| {
+        self.list(about, freshness, move |state, cancel_token| {
             let plan = state.plan_of_list(&question.resource);
             let check_context = state.check_context(context);
             let mut lookup = SubjectLookup::new(plan, question.clone(), check_context, LookupBudget::default())?;
-            gather(|| lookup.next_batch(plan, &state.view, &BatchContext { now: state.now(), waiter: waiter.clone() }))
+            gather(|| {
+                lookup.next_batch(
+                    plan,
+                    &state.view,
+                    &BatchContext { now: state.now(), cancel_token: cancel_token.clone() },
+                )
+            })
         })
         .await
     }
@@ -235,11 +242,11 @@ impl Shared {
     ) -> Result<ListResult<T>, NoAnswer> {
         self.await_state(freshness).await?;
         let shared = Arc::clone(self);
-        let work = move |waiter: &CancelToken| {
+        let work = move |cancel_token: &CancelToken| {
             // Separates errors of the lookup from errors of the edge.
             let ((found, since), zookie) = shared.answer(|state| {
                 shared.meets_floors(state, [&about])?;
-                Ok((look(state, waiter), state.since()))
+                Ok((look(state, cancel_token), state.since()))
             })?;
             match found {
                 Ok(found) if found.len() > LONGEST_LIST => Err(NoAnswer::Large),
@@ -366,14 +373,14 @@ impl ThreadPool {
         patience: Duration,
         work: impl FnOnce(&CancelToken) -> Result<T, NoAnswer> + Send + 'static,
     ) -> Result<T, NoAnswer> {
-        let waiter = CancelToken::until(Instant::now() + patience);
+        let cancel_token = CancelToken::until(Instant::now() + patience);
         let place = tokio::time::timeout(patience, Arc::clone(&self.places).acquire_owned()).await;
         let Ok(Ok(place)) = place else { return Err(NoAnswer::Large) };
         let (sender, receiver) = oneshot::channel();
-        let leaves = CancelOnDrop(waiter.clone());
+        let leaves = CancelOnDrop(cancel_token.clone());
         let thread = thread::Builder::new().name("quorate-edge".to_owned()).stack_size(STACK_BYTES);
         let spawned = thread.spawn(move || {
-            let done = catch_unwind(AssertUnwindSafe(|| work(&waiter))).unwrap_or(Err(NoAnswer::Unavailable));
+            let done = catch_unwind(AssertUnwindSafe(|| work(&cancel_token))).unwrap_or(Err(NoAnswer::Unavailable));
             drop(place);
             // The caller may have stopped waiting.
             let _ = sender.send(done);

@@ -86,7 +86,7 @@ const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::
 /// The number of searches in the grace period.
 const LOOKS: u32 = 10;
 /// The maximum count of waiting tuples; counting all would mean scanning them repeatedly.
-const MOST_COUNTED: usize = 100_000;
+const MAX_COUNTED: usize = 100_000;
 /// The number of tuples that are read to find the oldest waiting one.
 const FOR_THE_FIRST: usize = 16;
 
@@ -235,7 +235,7 @@ impl ExpirationTask {
     async fn measure(&self, cursor: &ExpirationCursor, until: TimestampMs, now: TimestampMs) -> io::Result<()> {
         let store = Arc::clone(&self.store);
         let after = cursor.after.clone();
-        let count = move || store.count_expired(after.as_ref(), until, MOST_COUNTED).map_err(io::Error::other);
+        let count = move || store.count_expired(after.as_ref(), until, MAX_COUNTED).map_err(io::Error::other);
         let waiting = blocking::aside(count).await?;
         METRICS.expired_waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
         let oldest = self.look(cursor, now, FOR_THE_FIRST).await?.found.first().map_or(now, |first| first.expires_at);

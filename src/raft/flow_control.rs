@@ -33,7 +33,7 @@ const WINDOW: Duration = Duration::from_millis(50);
 /// The least window. Slow fsyncs look like a slow pace too, and writes must still be able to share one.
 const LEAST_TUPLES: usize = 1_000;
 /// The largest window: more gains no throughput, and the pace may fall at any moment.
-const MOST_TUPLES: usize = 3_000;
+const MAX_TUPLES: usize = 3_000;
 /// The window grows by this many tuples for each millisecond to the most distant voter: those on their way delay no reader.
 const TUPLES_PER_MS: usize = 100;
 /// How often a voter is asked before it counts as catching up.
@@ -115,7 +115,7 @@ impl Reservation {
         let took = monotonic().saturating_duration_since(self.since);
         let tuples = self.backlog as u128 * WINDOW.as_micros() / took.as_micros().max(1);
         let tuples = usize::try_from(tuples).unwrap_or(usize::MAX);
-        self.flow.window.store(tuples.clamp(LEAST_TUPLES, MOST_TUPLES), Ordering::Relaxed);
+        self.flow.window.store(tuples.clamp(LEAST_TUPLES, MAX_TUPLES), Ordering::Relaxed);
     }
 }
 
@@ -132,7 +132,7 @@ impl FlowControl {
 
     fn of(followers: Arc<dyn Followers>) -> Arc<Self> {
         let (queue, unapplied, lagging, probed) = Default::default();
-        Arc::new(Self { followers, queue, unapplied, window: AtomicUsize::new(MOST_TUPLES), lagging, probed })
+        Arc::new(Self { followers, queue, unapplied, window: AtomicUsize::new(MAX_TUPLES), lagging, probed })
     }
 
     /// Waits until a write of `tuples` may be proposed.

@@ -24,11 +24,11 @@ use crate::{CommandBody, codec};
 
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.
-const MOST_UNDER_WAY: usize = 4;
+const MAX_UNDER_WAY: usize = 4;
 /// The maximum number of proposals in a message.
-const MOST_IN_ONE: usize = 256;
+const MAX_IN_ONE: usize = 256;
 /// The maximum number of bytes that a message proposes, if it has more than one proposal.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 /// How long the answer to a proposal that was sent is awaited once another node leads. A leader that handed over answers
 /// at once; one that is frozen never does, and the client can only repeat what it knows to be undecided.
@@ -103,7 +103,7 @@ impl LeaderQueue {
                 let _ = late.answer.send(Attempt::GivenUp(not_sent()));
             }
             let more = content.as_ref().map_or(0, |waiting| waiting.bytes);
-            if taken.len() == MOST_IN_ONE || (!taken.is_empty() && bytes + more > MOST_BYTES) {
+            if taken.len() == MAX_IN_ONE || (!taken.is_empty() && bytes + more > MAX_BYTES) {
                 break;
             }
             bytes += more;
@@ -175,7 +175,7 @@ impl Forwarder {
             lane.waiting.pop_front();
         }
         lane.waiting.push_back(slot);
-        if lane.under_way < MOST_UNDER_WAY {
+        if lane.under_way < MAX_UNDER_WAY {
             lane.under_way += 1;
             tokio::spawn(Arc::clone(self).carry(leader));
         }

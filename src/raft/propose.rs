@@ -40,7 +40,7 @@ const HELD_BACK: Duration = Duration::from_millis(100);
 /// tried again.
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// The upper limit of concurrent proposals on a node.
-const MOST_IN_FLIGHT: u32 = 1 << 20;
+const MAX_IN_FLIGHT: u32 = 1 << 20;
 /// Largest command: an append must hold at least one with its envelope.
 pub(crate) const COMMAND_BYTES: usize = RECORD_BYTES - (1 << 20);
 
@@ -98,7 +98,7 @@ impl Proposer {
         in_flight: usize,
     ) -> Self {
         // Limited, so that a pause can take all permits at once.
-        let capacity = u32::try_from(in_flight).unwrap_or(u32::MAX).min(MOST_IN_FLIGHT);
+        let capacity = u32::try_from(in_flight).unwrap_or(u32::MAX).min(MAX_IN_FLIGHT);
         let in_flight = Arc::new(Semaphore::new(capacity as usize));
         let clock = ClusterClock::new(clock, Arc::clone(&peers), leader.clone());
         Self {

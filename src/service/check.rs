@@ -106,22 +106,22 @@ impl Services {
     ) -> Result<CheckAnswer, Error> {
         let call = if Mutant::ForeignStore.is_on() { Call { store: StoreId::DEFAULT, ..call } } else { call };
         let types = AnswerTypes::Type(&item.resource.object_type);
-        let basis = self.basis_of_question(call, state.into(), types).await?;
-        self.check_from(call, basis, item, explain).await
+        let read_context = self.read_context_of_question(call, state.into(), types).await?;
+        self.check_from(call, read_context, item, explain).await
     }
 
     /// Answers one question from a given basis.
     pub(crate) async fn check_from(
         &self,
         call: Call,
-        basis: ReadContext,
+        read_context: ReadContext,
         item: CheckItem,
         explain: Explain,
     ) -> Result<CheckAnswer, Error> {
-        let picked = self.pick(&basis, &item);
-        let zookie = basis.zookie;
-        let raised = basis.raised.clone();
-        let part = EvaluationContext(basis);
+        let picked = self.pick(&read_context, &item);
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
+        let part = EvaluationContext(read_context);
         // Most checks take less time than handing them to another thread.
         if explain == Explain::No
             && self.pool.has_time()
@@ -135,8 +135,8 @@ impl Services {
             return Ok(CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie, raised });
         }
         let recorded = with_decisions(|_| Box::new((part.0.clone(), item.clone())));
-        let evaluate = move |waiter: &CancelToken| {
-            let budget = Budget::on_behalf_of(waiter.clone());
+        let evaluate = move |cancel_token: &CancelToken| {
+            let budget = Budget::on_behalf_of(cancel_token.clone());
             let ready = part.ready(part.version(&item))?;
             match explain {
                 Explain::Yes => part.explained(&ready, &item, ROOM, &budget),
@@ -149,9 +149,9 @@ impl Services {
         let answer = self.pool.evaluate(call.deadline, evaluate).await?;
         METRICS.checks.inc();
         self.try_picked(picked, &answer.decision);
-        if let Some((basis, item)) = recorded.as_deref() {
+        if let Some((read_context, item)) = recorded.as_deref() {
             let unexplained = decision_log::note([(item, Some(&answer.decision))]);
-            self.note_paths(call, basis, unexplained).await;
+            self.note_paths(call, read_context, unexplained).await;
         }
         Ok(CheckAnswer { answer, zookie, raised })
     }
@@ -175,11 +175,11 @@ impl Services {
         check_count(count)?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
-        let basis = self.basis_of_question(call, state, scope).await?;
+        let read_context = self.read_context_of_question(call, state, scope).await?;
         let room = match explain {
             Explain::No => None,
             Explain::Yes => {
-                self.check_explained_schema(call, &basis, count).await?;
+                self.check_explained_schema(call, &read_context, count).await?;
                 Some(ExplanationLimits {
                     nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, ROOM.nodes),
                     bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(ROOM.bytes),
@@ -189,19 +189,19 @@ impl Services {
         let at_once = if Mutant::MixedSnapshots.is_on() { 1 } else { ITEMS_AT_ONCE };
         let parts = (0..count).step_by(at_once).map(move |first| first..count.min(first + at_once));
         let items = Arc::new(items);
-        let zookie = basis.zookie;
-        let raised = basis.raised.clone();
-        let basis = &basis;
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
+        let read_context = &read_context;
         let items = &items;
         let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
             .map(|places| async move {
                 let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
-                    self.basis_as_asked(call, state.consistency).await?
+                    self.read_context_as_asked(call, state.consistency).await?
                 } else {
-                    basis.clone()
+                    read_context.clone()
                 });
                 let items = Arc::clone(items);
-                let answer = move |waiter: &CancelToken| part.answers(&items[places], room, waiter);
+                let answer = move |cancel_token: &CancelToken| part.answers(&items[places], room, cancel_token);
                 self.pool.evaluate(call.deadline, answer).await
             })
             .buffered(PARTS_AT_ONCE)
@@ -211,19 +211,19 @@ impl Services {
             })
             .await?;
         METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-        self.try_some(basis, items, &answers);
-        self.note_paths(call, basis, decision_log::note_all(items, &answers)).await;
+        self.try_some(read_context, items, &answers);
+        self.note_paths(call, read_context, decision_log::note_all(items, &answers)).await;
         Ok(BulkCheckAnswer { answers, zookie, raised })
     }
 }
 
 impl Services {
     /// Limits the size of the answer: as in SpiceDB, each explanation contains the whole schema.
-    async fn check_explained_schema(&self, call: Call, basis: &ReadContext, count: usize) -> Result<(), Error> {
-        let basis = basis.clone();
+    async fn check_explained_schema(&self, call: Call, read_context: &ReadContext, count: usize) -> Result<(), Error> {
+        let read_context = read_context.clone();
         let longest = move || {
-            let rolled_out = basis.rollout().map(|(_, version)| basis.ready(version)).transpose()?;
-            Ok(basis.schema()?.text.len().max(rolled_out.map_or(0, |ready| ready.text.len())))
+            let rolled_out = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
+            Ok(read_context.schema()?.text.len().max(rolled_out.map_or(0, |ready| ready.text.len())))
         };
         let bytes = self.pool.run(call.deadline, longest).await?;
         let most = limits::EXPLAIN_SCHEMA_BYTES;
@@ -267,7 +267,7 @@ impl EvaluationContext {
             max_depth: AT_ONCE_DEPTH,
             max_steps: AT_ONCE_STEPS,
             max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
-            waiter: CancelToken::default(),
+            cancel_token: CancelToken::default(),
         };
         let decide =
             || part_of_trace!("evaluate").in_scope(|| self.decided(&ready, item, StorageTier::Memory, &budget));
@@ -303,20 +303,20 @@ impl EvaluationContext {
         &self,
         items: &[CheckItem],
         room: Option<ExplanationLimits>,
-        waiter: &CancelToken,
+        cancel_token: &CancelToken,
     ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
         let mut by_version: BTreeMap<SchemaChoice, Vec<usize>> = BTreeMap::new();
         for (place, item) in items.iter().enumerate() {
             by_version.entry(self.version(item)).or_default().push(place);
         }
         if let (Some((version, _)), true) = (by_version.first_key_value(), by_version.len() == 1) {
-            return self.answers_by(*version, items, room, waiter);
+            return self.answers_by(*version, items, room, cancel_token);
         }
         // During a rollout, two versions apply.
         let mut answers: Vec<Option<Result<ItemAnswer, Error>>> = items.iter().map(|_| None).collect();
         for (version, places) in by_version {
             let own: Vec<CheckItem> = places.iter().map(|place| items[*place].clone()).collect();
-            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, room, waiter)?) {
+            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, room, cancel_token)?) {
                 answers[place] = Some(answer);
             }
         }
@@ -329,10 +329,10 @@ impl EvaluationContext {
         version: SchemaChoice,
         items: &[CheckItem],
         room: Option<ExplanationLimits>,
-        waiter: &CancelToken,
+        cancel_token: &CancelToken,
     ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
         let ready = self.ready(version)?;
-        let budget = Budget::on_behalf_of(waiter.clone());
+        let budget = Budget::on_behalf_of(cancel_token.clone());
         if let Some(room) = room {
             return Ok(items.iter().map(|item| self.explained(&ready, item, room, &budget)).collect());
         }

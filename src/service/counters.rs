@@ -94,16 +94,16 @@ impl Services {
 
     /// Refuses names that the latest schema does not define: they are most likely misspelt.
     async fn judge_filter(&self, call: Call, filter: &TupleFilter) -> Result<Precheck<()>, Error> {
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
         let filter = filter.clone();
-        let judge = move || Ok(basis.schema()?.schema().check_filter(&filter).into());
+        let judge = move || Ok(read_context.schema()?.schema().check_filter(&filter).into());
         self.pool.run(call.deadline, judge).await
     }
 
     /// Counts the relationships that match the counter's filter, in the latest state.
     pub async fn count_tuples(&self, call: Call, name: CounterName) -> Result<Count, Error> {
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
-        let ReadContext { view, zookie, now, .. } = basis;
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let ReadContext { view, zookie, now, .. } = read_context;
         let counters = {
             let view = Arc::clone(&view);
             self.pool.run(call.deadline, move || Ok(view.metadata().counters()?)).await?
@@ -246,7 +246,7 @@ mod tests {
         let updates = texts.iter().map(|text| update(UpdateKind::Touch, text)).collect();
         services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
         let exactly = Requirement::AtExactSnapshot(node.applied());
-        let view = services.basis(call(), exactly).await.expect("there").view;
+        let view = services.read_context(call(), exactly).await.expect("there").view;
         let mut after = None;
         let mut found = 0;
         for _ in 0..10 {

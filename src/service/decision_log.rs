@@ -30,14 +30,14 @@ pub(crate) fn note_all(items: &[CheckItem], answers: &[Result<ItemAnswer, Error>
 }
 
 impl Services {
-    /// Finds and notes the paths of these questions, which were decided on `basis`.
-    pub(crate) async fn note_paths(&self, call: Call, basis: &ReadContext, questions: Vec<Unexplained>) {
+    /// Finds and notes the paths of these questions, which were decided on `read_context`.
+    pub(crate) async fn note_paths(&self, call: Call, read_context: &ReadContext, questions: Vec<Unexplained>) {
         if questions.is_empty() {
             return;
         }
-        let part = EvaluationContext(basis.clone());
-        let explain = move |waiter: &CancelToken| {
-            let budget = Budget::on_behalf_of(waiter.clone());
+        let part = EvaluationContext(read_context.clone());
+        let explain = move |cancel_token: &CancelToken| {
+            let budget = Budget::on_behalf_of(cancel_token.clone());
             let explained = |(place, item): &Unexplained| {
                 let ready = part.ready(part.version(item)).ok()?;
                 Some((*place, part.explained(&ready, item, PATH_ROOM, &budget).ok()?.explained?))

@@ -184,7 +184,7 @@ impl EvaluationPool {
         let Some(queue) = &self.queue else { return work(&CancelToken::default()) };
         let counted = EvaluationCount::new();
         let waiting = CallerGuard(CancelToken::until(deadline));
-        let waiter = waiting.0.clone();
+        let cancel_token = waiting.0.clone();
         let (answer, mut answered) = oneshot::channel();
         let began = Instant::now();
         let queued = self.wait.enter(began);
@@ -194,10 +194,10 @@ impl EvaluationPool {
         let span = part_of_trace!("evaluate");
         let job = Box::new(move || {
             // If the job is shed here, the sender is dropped without an answer, and the waiting side returns the error.
-            if queued.begin(Instant::now(), can_be_shed) && waiter.waits() {
+            if queued.begin(Instant::now(), can_be_shed) && cancel_token.waits() {
                 // What `work` holds is dropped with it, so that nothing half-done can be seen later. If it panics, the
                 // sender is dropped, and that is the caller's answer.
-                if let Ok(result) = catch_unwind(AssertUnwindSafe(|| span.in_scope(|| work(&waiter)))) {
+                if let Ok(result) = catch_unwind(AssertUnwindSafe(|| span.in_scope(|| work(&cancel_token)))) {
                     let _ = answer.send(result); // The caller may have gone.
                 }
             }
@@ -401,8 +401,8 @@ mod tests {
     #[tokio::test]
     async fn work_is_told_when_nobody_waits_for_it_any_more() {
         let pool = EvaluationPool::new(1, LONG);
-        let until_nobody_waits = |waiter: &CancelToken| {
-            while waiter.waits() {
+        let until_nobody_waits = |cancel_token: &CancelToken| {
+            while cancel_token.waits() {
                 std::thread::sleep(Duration::from_millis(1));
             }
             Err::<(), _>(Error::new(ErrorCode::DeadlineExceeded, LATE))

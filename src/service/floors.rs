@@ -22,10 +22,10 @@ pub struct FloorsAnswer {
 impl Services {
     /// The latest floors.
     pub async fn read_floors(&self, call: Call) -> Result<FloorsAnswer, Error> {
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
-        let floors = self.views()?.floors(basis.store);
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let floors = self.views()?.floors(read_context.store);
         // They may have been set after the view was taken.
-        let zookie = self.zookie(basis.store, basis.view.revision().max(floors.version))?;
+        let zookie = self.zookie(read_context.store, read_context.view.revision().max(floors.version))?;
         Ok(FloorsAnswer { floors, zookie })
     }
 

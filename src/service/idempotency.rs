@@ -82,7 +82,7 @@ impl Services {
         refused: Error,
     ) -> Result<Applied, Error> {
         let Some(request) = request.cloned() else { return Err(refused) };
-        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
         let recalled = self
             .pool
             .run(call.deadline, move || match view.metadata().request(&request.key)? {

@@ -126,17 +126,17 @@ impl Services {
         validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
         let digest = request.digest(call);
         let scope = AnswerTypes::Type(&request.question.resource_type);
-        let (basis, place) =
+        let (read_context, place) =
             self.resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope).await?;
-        let basis = self.with_later_suspensions(call, basis).await?;
-        let basis = self.with_contextual(call, basis, &request.contextual).await?;
-        let now = basis.now;
-        let zookie = basis.zookie;
-        let raised = basis.raised.clone();
+        let read_context = self.with_later_suspensions(call, read_context).await?;
+        let read_context = self.with_contextual(call, read_context, &request.contextual).await?;
+        let now = read_context.now;
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
         let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
         let LookupResources { question, context, limit, .. } = request;
-        let version = basis.version_of_list(&question.subject.object);
-        let check_context = basis.check_context(context);
+        let version = read_context.version_of_list(&question.subject.object);
+        let check_context = read_context.check_context(context);
         let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
             ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
         };
@@ -156,7 +156,7 @@ impl Services {
                 Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
             };
         let advice = "continue after the last cursor";
-        let batches = self.stream_lookup(call, basis, version, advice, begin, next).await?;
+        let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
         Ok(ResourceStream { zookie, raised, batches })
     }
 
@@ -164,12 +164,12 @@ impl Services {
     pub async fn lookup_subjects(&self, call: Call, request: LookupSubjects) -> Result<SubjectStream, Error> {
         let scope = AnswerTypes::Type(&request.question.resource.object_type);
         let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
-        let basis = self.basis_of_question(call, state, scope).await?;
-        let zookie = basis.zookie;
-        let raised = basis.raised.clone();
+        let read_context = self.read_context_of_question(call, state, scope).await?;
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
         let LookupSubjects { question, context, wildcards, .. } = request;
-        let version = basis.version_of_list(&question.resource);
-        let mut check_context = basis.check_context(context);
+        let version = read_context.version_of_list(&question.resource);
+        let mut check_context = read_context.check_context(context);
         if Mutant::SuspendedAreListed.is_on() {
             check_context.suspended = SuspendedSubjects::NONE;
         }
@@ -182,7 +182,7 @@ impl Services {
                 batch.retain(|found| wildcards || !found.id.is_wildcard());
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-        let batches = self.stream_lookup(call, basis, version, "ask again", begin, next).await?;
+        let batches = self.stream_lookup(call, read_context, version, "ask again", begin, next).await?;
         Ok(SubjectStream { zookie, raised, batches })
     }
 
@@ -195,13 +195,21 @@ impl Services {
         permission: RelationName,
     ) -> Result<ExpandAnswer, Error> {
         let types = AnswerTypes::Type(&resource.object_type);
-        let basis = self.basis_of_question(call, state.into(), types).await?;
-        let zookie = basis.zookie;
-        let raised = basis.raised.clone();
-        let expand = move |waiter: &CancelToken| {
-            let ready = basis.ready(basis.version_of_list(&resource))?;
-            let tuples = basis.view.tuples();
-            Ok(engine::expand(&ready.plan, &*tuples, &resource, &permission, basis.now, &basis.suspended, waiter)?)
+        let read_context = self.read_context_of_question(call, state.into(), types).await?;
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
+        let expand = move |cancel_token: &CancelToken| {
+            let ready = read_context.ready(read_context.version_of_list(&resource))?;
+            let tuples = read_context.view.tuples();
+            Ok(engine::expand(
+                &ready.plan,
+                &*tuples,
+                &resource,
+                &permission,
+                read_context.now,
+                &read_context.suspended,
+                cancel_token,
+            )?)
         };
         Ok(ExpandAnswer { tree: self.pool.evaluate(call.deadline, expand).await?, zookie, raised })
     }

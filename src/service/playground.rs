@@ -25,8 +25,8 @@ const LATE: &str = "the validation did not end within the second that a node giv
 impl Services {
     /// Validates the first of `files`. Each problem and warning names one of them.
     pub async fn validate_files(&self, call: Call, files: SentFiles) -> Result<Report, Error> {
-        self.with_turn(call, files, |files, path, text, waiter| {
-            let environment = Environment { files, now: wall_clock(), waiter: Some(waiter.clone()) };
+        self.with_turn(call, files, |files, path, text, cancel_token| {
+            let environment = Environment { files, now: wall_clock(), cancel_token: Some(cancel_token.clone()) };
             let mut report = match text {
                 Ok(text) => quorate_validation::validate(&environment, path, &text),
                 Err(problem) => problem.into(),
@@ -60,15 +60,15 @@ impl Services {
         check_size(&files)?;
         let turn = timeout_at((began + TURN_WAIT).into(), Arc::clone(&self.playground).acquire_owned()).await;
         let Ok(Ok(turn)) = turn else { return Err(Error::new(ErrorCode::ResourceExhausted, BUSY)) };
-        let work = move |waiter: &CancelToken| {
+        let work = move |cancel_token: &CancelToken| {
             let _turn = turn;
             let (name, text) = &files.0[0];
             let path = Path::new(name);
             let text = quorate_validation::read_text(text.as_bytes(), quorate_validation::FILE_BYTES)
                 .map_err(|error| ValidationProblem::unreadable(error, path, ValidationProblem::whole));
-            let result = work(&files, path, text, waiter);
+            let result = work(&files, path, text, cancel_token);
             // What was interrupted says nothing about the files.
-            if waiter.waits() { Ok(result) } else { Err(Error::new(ErrorCode::DeadlineExceeded, LATE)) }
+            if cancel_token.waits() { Ok(result) } else { Err(Error::new(ErrorCode::DeadlineExceeded, LATE)) }
         };
         self.pool.evaluate(call.deadline.min(own_deadline), work).await.map_err(|error| {
             let is_own = error.code == ErrorCode::DeadlineExceeded && own_deadline <= call.deadline;

@@ -163,7 +163,7 @@ impl ReadContext {
 
 impl Services {
     /// A basis that meets `requirement`, and the staleness bound of the request.
-    pub(crate) async fn basis(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
+    pub(crate) async fn read_context(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
         let views = self.views()?;
         let beside = call.staleness.requirement()?;
         let demand = ViewRequirements::unraised(requirement, beside, views.ceiling());
@@ -172,20 +172,24 @@ impl Services {
     }
 
     /// A basis as fresh as the client asks for. No floor applies: the answer is about no objects.
-    pub(crate) async fn basis_as_asked(&self, call: Call, consistency: &Consistency) -> Result<ReadContext, Error> {
-        self.basis(call, self.requirement(call, consistency).await?).await
+    pub(crate) async fn read_context_as_asked(
+        &self,
+        call: Call,
+        consistency: &Consistency,
+    ) -> Result<ReadContext, Error> {
+        self.read_context(call, self.requirement(call, consistency).await?).await
     }
 
     /// A basis as fresh as the client asks for, and as the floors of the objects that the answer is about demand, unless
     /// the call is declared to be about the past.
-    pub(crate) async fn basis_about(
+    pub(crate) async fn read_context_about(
         &self,
         call: Call,
         consistency: &Consistency,
         scope: AnswerTypes<'_>,
     ) -> Result<ReadContext, Error> {
         if call.past.is_declared {
-            return Box::pin(self.basis_as_asked(call, consistency)).await;
+            return Box::pin(self.read_context_as_asked(call, consistency)).await;
         }
         let views = self.views()?;
         let requirement = self.requirement(call, consistency).await?;
@@ -217,23 +221,23 @@ impl Services {
         scope: AnswerTypes<'_>,
     ) -> Result<(ReadContext, Option<StreamPosition>), Error> {
         let Some(token) = cursor else {
-            return Ok((self.basis_about(call, consistency, scope).await?, None));
+            return Ok((self.read_context_about(call, consistency, scope).await?, None));
         };
         let cursor = Cursor::decode(token)?;
         cursor.belongs(self.lineage()?, digest)?;
-        let basis = self.basis(call, Requirement::AtExactSnapshot(cursor.revision)).await?;
-        Ok((basis, Some(cursor.after)))
+        let read_context = self.read_context(call, Requirement::AtExactSnapshot(cursor.revision)).await?;
+        Ok((read_context, Some(cursor.after)))
     }
 
     /// The basis at an earlier revision; `None` if history does not go back that far.
     pub(crate) async fn back(
         &self,
         call: Call,
-        basis: &ReadContext,
+        read_context: &ReadContext,
         at: Revision,
     ) -> Result<Option<ReadContext>, Error> {
-        match self.views()?.view(basis.store, Requirement::AtExactSnapshot(at), call.deadline).await {
-            Ok(view) => self.basis_of(call, view, None).map(Some),
+        match self.views()?.view(read_context.store, Requirement::AtExactSnapshot(at), call.deadline).await {
+            Ok(view) => self.read_context_of(call, view, None).map(Some),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
             Err(error) => Err(error),
         }
@@ -248,7 +252,7 @@ impl Services {
         view: Arc<dyn ReadView>,
         raised: Option<RaisedFloor>,
     ) -> Result<ReadContext, Error> {
-        match self.basis_of(call, view, raised.clone()) {
+        match self.read_context_of(call, view, raised.clone()) {
             Err(error)
                 if error.code == ErrorCode::UnknownSchemaVersion
                     && !matches!(requirement, Requirement::AtExactSnapshot(_) | Requirement::FullyConsistent) =>
@@ -256,14 +260,21 @@ impl Services {
                 let views = self.views()?;
                 let latest = views.view(call.store, Requirement::FullyConsistent, call.deadline).await?;
                 note_view(latest.revision().index());
-                self.basis_of(call, latest, raised)
+                self.read_context_of(call, latest, raised)
             }
-            basis => basis
-                .map(|basis| ReadContext { is_exact: matches!(requirement, Requirement::AtExactSnapshot(_)), ..basis }),
+            read_context => read_context.map(|read_context| ReadContext {
+                is_exact: matches!(requirement, Requirement::AtExactSnapshot(_)),
+                ..read_context
+            }),
         }
     }
 
-    fn basis_of(&self, call: Call, view: Arc<dyn ReadView>, raised: Option<RaisedFloor>) -> Result<ReadContext, Error> {
+    fn read_context_of(
+        &self,
+        call: Call,
+        view: Arc<dyn ReadView>,
+        raised: Option<RaisedFloor>,
+    ) -> Result<ReadContext, Error> {
         // A node that returns a view knows every deletion of a store up to it, and no deletion is undone.
         self.require_store(call.store)?;
         let zookie = self.zookie(call.store, view.revision())?;
@@ -360,15 +371,15 @@ impl<'a> From<&'a Consistency> for QuestionState<'a> {
 
 impl Services {
     /// The basis of a question about objects of these types.
-    pub(crate) async fn basis_of_question(
+    pub(crate) async fn read_context_of_question(
         &self,
         call: Call,
         QuestionState { consistency, contextual }: QuestionState<'_>,
         types: AnswerTypes<'_>,
     ) -> Result<ReadContext, Error> {
-        let basis = self.basis_about(call, consistency, types).await?;
-        let basis = self.with_later_suspensions(call, basis).await?;
-        self.with_contextual(call, basis, contextual).await
+        let read_context = self.read_context_about(call, consistency, types).await?;
+        let read_context = self.with_later_suspensions(call, read_context).await?;
+        self.with_contextual(call, read_context, contextual).await
     }
 
     /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
@@ -377,12 +388,12 @@ impl Services {
     pub(crate) async fn with_later_suspensions(
         &self,
         call: Call,
-        mut basis: ReadContext,
+        mut read_context: ReadContext,
     ) -> Result<ReadContext, Error> {
         let views = self.views()?;
-        let at = basis.view.revision();
-        if !basis.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
-            return Ok(basis);
+        let at = read_context.view.revision();
+        if !read_context.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
+            return Ok(read_context);
         }
         let is_of_present = !call.past.is_declared;
         if is_of_present {
@@ -393,21 +404,21 @@ impl Services {
             let message = format!("it is no longer known who was suspended at revision {at}; ask about a newer state");
             return Err(Error::new(ErrorCode::RevisionExpired, message));
         }
-        basis.suspended = history.subjects(call.store, at, is_of_present);
-        Ok(basis)
+        read_context.suspended = history.subjects(call.store, at, is_of_present);
+        Ok(read_context)
     }
 
     /// Adds the relationships that come with a question.
     pub(crate) async fn with_contextual(
         &self,
         call: Call,
-        mut basis: ReadContext,
+        mut read_context: ReadContext,
         contextual: &[Tuple],
     ) -> Result<ReadContext, Error> {
         if contextual.is_empty() {
-            return Ok(basis);
+            return Ok(read_context);
         }
-        let judged = basis.clone();
+        let judged = read_context.clone();
         let tuples = contextual.to_vec();
         let judge = move || {
             let ready = judged.in_force()?;
@@ -418,8 +429,8 @@ impl Services {
         };
         self.pool.run(call.deadline, judge).await?;
         with_decisions(|decisions| decisions.bring(contextual));
-        basis.view = Arc::new(Overlay::new(basis.view, contextual.to_vec()));
-        Ok(basis)
+        read_context.view = Arc::new(Overlay::new(read_context.view, contextual.to_vec()));
+        Ok(read_context)
     }
 }
 
@@ -440,14 +451,14 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// The requirement on a view in a cluster whose relation to a zookie is `kinship`.
+    /// The requirement on a view in a cluster whose relation to a zookie is `zookie_origin`.
     ///
     /// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
     /// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
     /// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
     pub(crate) fn requirement(
         &self,
-        kinship: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
+        zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
     ) -> Result<Requirement, Error> {
         match self {
             Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
@@ -457,7 +468,7 @@ impl Consistency {
                     Err(ZookieError::OfSpicedb) => return Ok(Requirement::FullyConsistent),
                     decoded => decoded?,
                 };
-                match kinship(zookie)? {
+                match zookie_origin(zookie)? {
                     ZookieOrigin::Shared => Ok(Requirement::AtLeastAsFresh(zookie.revision)),
                     ZookieOrigin::Foreign => Ok(Requirement::FullyConsistent),
                     ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
@@ -465,7 +476,7 @@ impl Consistency {
             }
             Self::AtExactSnapshot(token) => {
                 let zookie = Zookie::decode(token)?;
-                match kinship(zookie)? {
+                match zookie_origin(zookie)? {
                     ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
                     ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
                     ZookieOrigin::Foreign => {
@@ -601,7 +612,7 @@ mod tests {
         let foreign = token(2);
         let lost = token(3);
         let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
-        let kinship = |zookie: Zookie| match zookie.lineage {
+        let zookie_origin = |zookie: Zookie| match zookie.lineage {
             1 => Ok(ZookieOrigin::Shared),
             2 => Ok(ZookieOrigin::Foreign),
             _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
@@ -621,7 +632,7 @@ mod tests {
             (Consistency::AtExactSnapshot(String::new()), Err(ErrorCode::InvalidZookie)),
         ];
         for (consistency, expected) in cases {
-            let found = consistency.requirement(kinship).map_err(|error| error.code);
+            let found = consistency.requirement(zookie_origin).map_err(|error| error.code);
             assert_eq!(found, expected, "{consistency:?}");
         }
     }

@@ -83,9 +83,9 @@ impl Services {
         consistency: &Consistency,
         answer: impl FnOnce(&Schema) -> Result<T, Error> + Send + 'static,
     ) -> Result<ReflectionAnswer<T>, Error> {
-        let basis = self.basis_as_asked(call, consistency).await?;
-        let zookie = basis.zookie;
-        let answer = self.pool.run(call.deadline, move || answer(basis.schema()?.schema())).await?;
+        let read_context = self.read_context_as_asked(call, consistency).await?;
+        let zookie = read_context.zookie;
+        let answer = self.pool.run(call.deadline, move || answer(read_context.schema()?.schema())).await?;
         Ok(ReflectionAnswer { answer, zookie })
     }
 }

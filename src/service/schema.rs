@@ -118,9 +118,9 @@ impl Services {
         judge_by: ExpirationClock,
     ) -> Result<Precheck<ValidSchemaChange>, Error> {
         // Only the latest schema determines which relationships can exist; with an older one, guards would be missing.
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
         let now = match judge_by {
-            ExpirationClock::OwnClock => basis.now,
+            ExpirationClock::OwnClock => read_context.now,
             ExpirationClock::LogTime => self.views()?.log_time(),
         };
         let new = Arc::clone(new);
@@ -131,14 +131,14 @@ impl Services {
                 let message = format!("the schema was not changed: {reason}");
                 return Ok(Precheck::Refused(Error::new(ErrorCode::SchemaParse, message)));
             }
-            if let Some((rollout, _)) = basis.rollout() {
+            if let Some((rollout, _)) = read_context.rollout() {
                 return Ok(Precheck::Refused(under_way(rollout.version)));
             }
-            let current = basis.in_force()?;
-            let view = &basis.view;
+            let current = read_context.in_force()?;
+            let view = &read_context.view;
             if call.language == Language::Openfga {
                 // A model ignores the relationships that it does not accept, so they cannot prevent it.
-                let replaces = basis.judged_by(current.revision);
+                let replaces = read_context.judged_by(current.revision);
                 let at = view.revision();
                 let expired_by = TimestampMs(0);
                 return Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards: Vec::new(), at, expired_by }));
@@ -162,7 +162,7 @@ impl Services {
                 let filters = FilterIndex::new(guards.iter().map(|guard| &guard.filter).enumerate());
                 moved_on(&*changes, call.store, view.revision(), &filters, call.deadline)
             };
-            let replaces = basis.judged_by(current.revision);
+            let replaces = read_context.judged_by(current.revision);
             let expired_by = orphans.expired_by;
             Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards, at, expired_by }))
         };
@@ -171,7 +171,8 @@ impl Services {
 
     /// Reads the latest schema: an older text is of no use for changing it.
     pub async fn read_schema(&self, call: Call) -> Result<SchemaAnswer, Error> {
-        let ReadContext { view, zookie, .. } = self.basis_as_asked(call, &super::Consistency::FullyConsistent).await?;
+        let ReadContext { view, zookie, .. } =
+            self.read_context_as_asked(call, &super::Consistency::FullyConsistent).await?;
         let read = move || Ok(view.metadata().schema()?.map(|stored| shown(stored.language, stored.text)));
         let text = self.pool.run(call.deadline, read).await?;
         match text {

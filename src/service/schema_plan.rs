@@ -47,7 +47,7 @@ impl Services {
     /// The changes if `text` became the schema, and what prevents that. Searches at most [`limits::PLAN_ROWS`]
     /// relationships.
     pub async fn plan_schema(&self, call: Call, text: String) -> Result<SchemaPlan, Error> {
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
         let level = self.views()?.level();
         let plan = move || {
             let new = read_written(call.language, &text)?;
@@ -55,9 +55,9 @@ impl Services {
                 // More is refused in a new model than in a stored one.
                 openfga::to_stored(text)?;
             }
-            let current = basis.in_force()?;
-            let rollout = basis.rollout().map(|(rollout, _)| under_way(rollout.version).message);
-            let ReadContext { view, zookie, now, .. } = basis;
+            let current = read_context.in_force()?;
+            let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
+            let ReadContext { view, zookie, now, .. } = read_context;
             let old = current.schema();
             let changes = diff(old, &new)?;
             let guards = orphaning(old, &new);

@@ -163,7 +163,7 @@ impl Services {
     }
 
     async fn latest(&self, call: Call) -> Result<ReadContext, Error> {
-        self.basis(call, Requirement::FullyConsistent).await
+        self.read_context(call, Requirement::FullyConsistent).await
     }
 
     async fn change_version(

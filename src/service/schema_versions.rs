@@ -52,7 +52,7 @@ pub struct SchemaVersions {
 
 /// A version, and the state in which it was found.
 struct ResolvedVersion {
-    basis: ReadContext,
+    read_context: ReadContext,
     version: SchemaChoice,
     stored: StoredSchema,
 }
@@ -64,7 +64,7 @@ impl ResolvedVersion {
             (SchemaChoice::Kept(_), Language::Openfga) => {
                 Ok(Arc::new(schema::read(Language::Openfga, &self.stored.text)?))
             }
-            _ => Ok(Arc::clone(self.basis.ready(self.version)?.plan.schema())),
+            _ => Ok(Arc::clone(self.read_context.ready(self.version)?.plan.schema())),
         }
     }
 }
@@ -83,7 +83,7 @@ impl Services {
         limit: usize,
     ) -> Result<SchemaVersions, Error> {
         let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
-        let latest = self.basis(call, Requirement::FullyConsistent).await?;
+        let latest = self.read_context(call, Requirement::FullyConsistent).await?;
         let zookie = latest.zookie;
         let rollout = latest.rollout().map(|(rollout, _)| rollout);
         let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
@@ -102,12 +102,12 @@ impl Services {
         };
         let mut versions = Vec::new();
         while versions.len() < most
-            && let Some(basis) = next
-            && let Some(stored) = self.stored_schema(call, &basis).await?
+            && let Some(read_context) = next
+            && let Some(stored) = self.stored_schema(call, &read_context).await?
         {
             let id = stored.id();
             let known = kept.iter().find(|kept| kept.id == id).cloned();
-            let model = self.model_of(call, &basis, &stored).await?;
+            let model = self.model_of(call, &read_context, &stored).await?;
             versions.push(known.unwrap_or(SchemaVersion {
                 id,
                 written_at: stored.written_at,
@@ -117,7 +117,7 @@ impl Services {
                 model,
                 record: None,
             }));
-            next = self.before(call, &basis, stored.revision).await?;
+            next = self.before(call, &read_context, stored.revision).await?;
         }
         let date = move || {
             for version in versions.iter_mut().chain(&mut kept) {
@@ -153,7 +153,7 @@ impl Services {
 
     /// Finds a version that is kept, or that is in force now or in a state that can be read.
     async fn version(&self, call: Call, id: SchemaVersionId) -> Result<ResolvedVersion, Error> {
-        let latest = self.basis(call, Requirement::FullyConsistent).await?;
+        let latest = self.read_context(call, Requirement::FullyConsistent).await?;
         if let Some(found) = self.kept(call, &latest, id).await? {
             return Ok(found);
         }
@@ -171,18 +171,18 @@ impl Services {
         latest: &ReadContext,
         id: SchemaVersionId,
     ) -> Result<Option<ResolvedVersion>, Error> {
-        let basis = match (latest.kept(id), latest.releases().and_then(|releases| releases.retired(id))) {
+        let read_context = match (latest.kept(id), latest.releases().and_then(|releases| releases.retired(id))) {
             (Some(_), _) => Some(latest.clone()),
             (None, Some(retired)) => self.before(call, latest, retired.retired_at).await?,
             (None, None) => None,
         };
-        let Some(basis) = basis else { return Ok(None) };
-        let Some(version @ SchemaChoice::Kept(kept_at)) = basis.kept(id) else { return Ok(None) };
-        let view = Arc::clone(&basis.view);
+        let Some(read_context) = read_context else { return Ok(None) };
+        let Some(version @ SchemaChoice::Kept(kept_at)) = read_context.kept(id) else { return Ok(None) };
+        let view = Arc::clone(&read_context.view);
         let stored = self.pool.run(call.deadline, move || Ok(view.metadata().kept_schema(kept_at)?)).await?;
         // A kept schema does not record its language, which is that of its store.
         let stored = stored.map(|stored| StoredSchema { language: call.language, ..stored });
-        Ok(stored.map(|stored| ResolvedVersion { basis, version, stored }))
+        Ok(stored.map(|stored| ResolvedVersion { read_context, version, stored }))
     }
 
     /// Finds a version that is in force at the state of `latest`, or was at an earlier one.
@@ -196,49 +196,55 @@ impl Services {
         let brought = id.written_at();
         // Most came into force when they were written.
         if brought < latest.zookie.revision
-            && let Some(basis) = self.back(call, latest, brought).await?
-            && let Some(stored) = self.stored_schema(call, &basis).await?
+            && let Some(read_context) = self.back(call, latest, brought).await?
+            && let Some(stored) = self.stored_schema(call, &read_context).await?
             && stored.id() == id
         {
-            return Ok(Some(ResolvedVersion { basis, version, stored }));
+            return Ok(Some(ResolvedVersion { read_context, version, stored }));
         }
         // It may be older than history, or have come into force later.
         let mut next = Some(latest.clone());
-        while let Some(basis) = next
-            && let Some(stored) = self.stored_schema(call, &basis).await?
+        while let Some(read_context) = next
+            && let Some(stored) = self.stored_schema(call, &read_context).await?
         {
             if stored.id() == id {
-                return Ok(Some(ResolvedVersion { basis, version, stored }));
+                return Ok(Some(ResolvedVersion { read_context, version, stored }));
             }
-            next = if stored.revision > brought { self.before(call, &basis, stored.revision).await? } else { None };
+            next =
+                if stored.revision > brought { self.before(call, &read_context, stored.revision).await? } else { None };
         }
         Ok(None)
     }
 
     /// The state before the entry at `revision`, if it can be read.
-    async fn before(&self, call: Call, basis: &ReadContext, revision: Revision) -> Result<Option<ReadContext>, Error> {
+    async fn before(
+        &self,
+        call: Call,
+        read_context: &ReadContext,
+        revision: Revision,
+    ) -> Result<Option<ReadContext>, Error> {
         match revision.index().checked_sub(1) {
-            Some(index) => self.back(call, basis, Revision::new(index)).await,
+            Some(index) => self.back(call, read_context, Revision::new(index)).await,
             None => Ok(None),
         }
     }
 
-    async fn stored_schema(&self, call: Call, basis: &ReadContext) -> Result<Option<StoredSchema>, Error> {
-        let view = Arc::clone(&basis.view);
+    async fn stored_schema(&self, call: Call, read_context: &ReadContext) -> Result<Option<StoredSchema>, Error> {
+        let view = Arc::clone(&read_context.view);
         self.pool.run(call.deadline, move || Ok(view.metadata().schema()?)).await
     }
 
-    /// The model id of the active schema at `basis`.
+    /// The model id of the active schema at `read_context`.
     async fn model_of(
         &self,
         call: Call,
-        basis: &ReadContext,
+        read_context: &ReadContext,
         stored: &StoredSchema,
     ) -> Result<Option<ModelUlid>, Error> {
         if stored.language == Language::Spicedb {
             return Ok(None);
         }
-        let view = Arc::clone(&basis.view);
+        let view = Arc::clone(&read_context.view);
         let after = Revision::new(stored.revision.index().saturating_add(1));
         let newest = self.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
         Ok(newest.map(|model| model.id))

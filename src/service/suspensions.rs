@@ -131,7 +131,7 @@ impl Services {
         requirement: Requirement,
         wanted: impl Fn(&Suspension) -> bool + Send + 'static,
     ) -> Result<Vec<ListedSuspension>, Error> {
-        self.basis(call, requirement).await?;
+        self.read_context(call, requirement).await?;
         let views = Arc::clone(self.views()?);
         let list = move || {
             let history = views.suspensions();

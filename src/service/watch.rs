@@ -113,15 +113,15 @@ impl Services {
             WatchStart::Now | WatchStart::Snapshot => Requirement::FullyConsistent,
             WatchStart::After(token) => {
                 let zookie = start_zookie(token, call.store)?;
-                Requirement::AtLeastAsFresh(start_revision(zookie, self.views()?.kinship(zookie)?)?)
+                Requirement::AtLeastAsFresh(start_revision(zookie, self.views()?.zookie_origin(zookie)?)?)
             }
         };
-        let basis = self.basis(call, requirement).await?;
-        let store = basis.store;
-        let view = Arc::clone(&basis.view);
+        let read_context = self.read_context(call, requirement).await?;
+        let store = read_context.store;
+        let view = Arc::clone(&read_context.view);
         let filters = watch.filters.clone();
         let check_names = move || {
-            let ready = basis.schema()?;
+            let ready = read_context.schema()?;
             filters.iter().try_for_each(|filter| ready.schema().check_filter(filter))
         };
         self.pool.run(call.deadline, check_names).await?;
@@ -179,9 +179,9 @@ fn start_zookie(token: &str, store: StoreId) -> Result<Zookie, Error> {
 }
 
 /// Refuses a token of another cluster: continuing after it would miss changes, or send wrong ones.
-fn start_revision(zookie: Zookie, kinship: ZookieOrigin) -> Result<Revision, Error> {
+fn start_revision(zookie: Zookie, zookie_origin: ZookieOrigin) -> Result<Revision, Error> {
     const MESSAGE: &str = "this token is from another cluster; start again with a snapshot";
-    match kinship {
+    match zookie_origin {
         ZookieOrigin::Shared => Ok(zookie.revision),
         ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
         ZookieOrigin::Foreign => Err(Error::new(ErrorCode::ForeignZookie, MESSAGE)),

@@ -33,7 +33,7 @@ const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(30);
 /// The time limit of a fetch, with discovery.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most requests that wait for a fetch. Further ones are judged by the keys from before.
-const MOST_WAITING: usize = 10_000;
+const MAX_WAITING: usize = 10_000;
 /// The folder for the keys of all issuers, in that of a node or an edge.
 pub const ISSUER_KEYS_FOLDER: &str = "issuer-keys";
 
@@ -133,7 +133,7 @@ impl IssuerKeys {
             }
         }
         let mut is_fetching = self.is_fetching.subscribe();
-        let may_wait = *is_fetching.borrow_and_update() && self.is_fetching.receiver_count() <= MOST_WAITING;
+        let may_wait = *is_fetching.borrow_and_update() && self.is_fetching.receiver_count() <= MAX_WAITING;
         // An error means that nobody needs these keys any more.
         may_wait.then_some(async move { _ = is_fetching.changed().await })
     }

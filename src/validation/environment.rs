@@ -18,18 +18,18 @@ pub struct Environment<'a> {
     pub now: TimestampMs,
     /// Who waits for the result. Once it has left, the validation ends with a problem that says nothing about the file.
     /// With `None`, each question has a time limit of its own.
-    pub waiter: Option<CancelToken>,
+    pub cancel_token: Option<CancelToken>,
 }
 
 impl Environment<'_> {
     /// Who waits for the answer to a question that begins now.
     pub(crate) fn question(&self) -> CancelToken {
-        self.waiter.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUESTION_TIMEOUT))
+        self.cancel_token.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUESTION_TIMEOUT))
     }
 
     /// Fails if nobody waits any more. Call it before each step of which a short text can ask for many.
     pub(crate) fn in_time(&self) -> Result<(), ValidationProblem> {
-        if self.waiter.as_ref().is_none_or(CancelToken::waits) {
+        if self.cancel_token.as_ref().is_none_or(CancelToken::waits) {
             Ok(())
         } else {
             Err(ValidationProblem::whole("the time for the validation is over"))
@@ -41,6 +41,6 @@ impl Environment<'_> {
 impl<'a> Environment<'a> {
     /// With these files, at the beginning of 2026.
     pub fn of(files: &'a dyn Files) -> Self {
-        Self { files, now: TimestampMs(1_767_225_600_000), waiter: None }
+        Self { files, now: TimestampMs(1_767_225_600_000), cancel_token: None }
     }
 }

@@ -18,7 +18,7 @@ use crate::harness::wire::authzed::{DeleteRelationshipsRequest, ZedToken};
 use crate::harness::{Client, Cluster, filter, relationship, say, touch};
 
 /// How many checks of a case are asked beyond those that it asserts.
-const MOST_COMBINATIONS: usize = 60;
+const MAX_COMBINATIONS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cases_of_other_projects_hold_in_every_way_to_ask() {
@@ -108,7 +108,7 @@ impl Site {
 
 /// What the ways to ask do not agree on, of more checks than were asserted; the single check has the word.
 async fn agree(asker: &Asker, case: &Case) -> Result<Vec<String>, String> {
-    let assertions = asker.judged(case.combinations(MOST_COMBINATIONS)).await?;
+    let assertions = asker.judged(case.combinations(MAX_COMBINATIONS)).await?;
     let mut wrong = Vec::new();
     for way in QUERY_METHODS {
         let found = asker.wrong(way, &assertions).await;

@@ -4,9 +4,9 @@
 use std::collections::HashSet;
 
 /// The most calls on one value that are searched.
-const MOST_CALLS: usize = 256;
+const MAX_CALLS: usize = 256;
 /// The most configurations that are tried.
-const MOST_CONFIGURATIONS: usize = 500_000;
+const MAX_CONFIGURATIONS: usize = 500_000;
 
 /// What a call did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,10 +53,10 @@ pub(super) enum SearchResult {
 }
 
 /// Which calls are in the order so far.
-type Done = [u64; MOST_CALLS / 64];
+type Done = [u64; MAX_CALLS / 64];
 
 pub(super) fn search(calls: &[Call]) -> SearchResult {
-    if calls.len() > MOST_CALLS {
+    if calls.len() > MAX_CALLS {
         return SearchResult::TooMuch;
     }
     // Values are numbered, since configurations are compared often. Number 0 is "never set".
@@ -78,7 +78,7 @@ pub(super) fn search(calls: &[Call]) -> SearchResult {
         .collect();
 
     let mut seen: HashSet<(Done, usize)> = HashSet::new();
-    let mut open: Vec<(Done, usize)> = vec![([0; MOST_CALLS / 64], 0)];
+    let mut open: Vec<(Done, usize)> = vec![([0; MAX_CALLS / 64], 0)];
     while let Some((done, value)) = open.pop() {
         let left = || (0..calls.len()).filter(|at| !is_done(&done, *at));
         let Some(deadline) = left().filter(|at| !calls[*at].optional).map(|at| calls[at].end).min() else {
@@ -93,7 +93,7 @@ pub(super) fn search(calls: &[Call]) -> SearchResult {
                 }
             }
         }
-        if seen.len() > MOST_CONFIGURATIONS {
+        if seen.len() > MAX_CONFIGURATIONS {
             return SearchResult::TooMuch;
         }
     }

@@ -24,7 +24,7 @@ use crate::problems::{Observer, find_problems, of_sources};
 use crate::to_status;
 
 /// The maximum number of peers in a join request.
-const MOST_PEERS: usize = 100;
+const MAX_PEERS: usize = 100;
 
 /// Default time limit for a change to the members.
 const CHANGE: Duration = Duration::from_secs(30);
@@ -69,8 +69,8 @@ impl ClusterService for Cluster {
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<Self::JoinStream>, Status> {
         let wire::JoinRequest { peers, learner } = request.into_inner();
-        if peers.is_empty() || peers.len() > MOST_PEERS {
-            let message = format!("name 1 to {MOST_PEERS} peer addresses (host:port) of members");
+        if peers.is_empty() || peers.len() > MAX_PEERS {
+            let message = format!("name 1 to {MAX_PEERS} peer addresses (host:port) of members");
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
         note_what(|| summary::join(&peers, learner));

@@ -84,7 +84,7 @@ const AUTHORITY: &[u8] = b":authority";
 /// The index of `:authority` in the static table.
 const AUTHORITY_INDEX: usize = 1;
 /// The maximum length of a number, in bits: no useful number is longer.
-const MOST_BITS: u32 = 28;
+const MAX_BITS: u32 = 28;
 
 /// The parser for the headers of one connection, which arrive in pieces.
 #[derive(Debug, Default)]
@@ -160,7 +160,7 @@ impl HeaderState {
                 0x20.. => begin(Number::Other, first, 5),
                 _ => begin(Number::Name, first, 4),
             },
-            Self::Number(_, _, MOST_BITS..) => return None,
+            Self::Number(_, _, MAX_BITS..) => return None,
             Self::Number(of, value, bits) => {
                 let value = value + (usize::from(first & 0x7f) << bits);
                 if first & 0x80 == 0 { after(of, value) } else { Self::Number(of, value, bits + 7) }

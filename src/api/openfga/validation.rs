@@ -13,7 +13,7 @@ use super::error_codes;
 /// reported.
 const CAUSE: &str = "| caused by:";
 /// Once the errors of one message have this many bytes, no more are added.
-const MOST_BYTES: usize = 2048;
+const MAX_BYTES: usize = 2048;
 
 /// A message whose fields have rules.
 pub(super) trait Validate: Sized {
@@ -162,7 +162,7 @@ pub(super) struct FieldValidator<M> {
 impl<M: Validate> FieldValidator<M> {
     fn demand(&self, holds: bool, field: &str, rule: impl FnOnce() -> String) {
         let mut found = self.found.borrow_mut();
-        if !holds && found.iter().map(String::len).sum::<usize>() < MOST_BYTES {
+        if !holds && found.iter().map(String::len).sum::<usize>() < MAX_BYTES {
             found.push(format!("invalid {}.{field}: {}", M::NAME, rule()));
         }
     }
@@ -206,8 +206,8 @@ impl<M: Validate> FieldValidator<M> {
     }
 
     pub(super) fn page(&self, size: Option<i32>) {
-        let fits = size.is_none_or(|size| (1..=MOST_PER_PAGE).contains(&size));
-        self.demand(fits, "PageSize", || format!("value must be inside range [1, {MOST_PER_PAGE}]"))
+        let fits = size.is_none_or(|size| (1..=MAX_PER_PAGE).contains(&size));
+        self.demand(fits, "PageSize", || format!("value must be inside range [1, {MAX_PER_PAGE}]"))
     }
 
     pub(super) fn token(&self, token: &str) {
@@ -260,7 +260,7 @@ let $fields = fields;
 pub(super) use well_formed;
 
 /// The maximum number of items of a page.
-const MOST_PER_PAGE: i32 = 100;
+const MAX_PER_PAGE: i32 = 100;
 
 #[cfg(test)]
 mod tests {
@@ -301,7 +301,7 @@ mod tests {
         let refused = BatchCheckRequest { store_id: id, checks, ..BatchCheckRequest::default() }.check();
         let refused = refused.expect_err("too many faults");
         assert_eq!(code(&refused), "tuple_key_value_not_specified");
-        assert!(refused.message().len() < 2 * MOST_BYTES, "{}", refused.message().len());
+        assert!(refused.message().len() < 2 * MAX_BYTES, "{}", refused.message().len());
     }
 
     fn code(status: &Status) -> &'static str {

@@ -39,7 +39,7 @@ There may be further ways; `permission expand` shows all. Without --at, it reads
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The most permissions in one review, which are all held in memory.
-const MOST_GRANTS: usize = 100_000;
+const MAX_GRANTS: usize = 100_000;
 /// Permissions that are explained at the same time.
 const AT_ONCE: usize = 8;
 
@@ -259,8 +259,8 @@ impl Review {
 }
 
 fn add(grants: &mut Vec<Grant>, grant: Grant) -> Result<(), Failure> {
-    if grants.len() == MOST_GRANTS {
-        return Err(Failure::new(format!("there are more than {MOST_GRANTS} permissions to review"))
+    if grants.len() == MAX_GRANTS {
+        return Err(Failure::new(format!("there are more than {MAX_GRANTS} permissions to review"))
             .hint("choose one with --permission, or list them with `lookup-subjects` or `lookup-resources`"));
     }
     grants.push(grant);

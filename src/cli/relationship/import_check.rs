@@ -16,7 +16,7 @@ use crate::model::Language;
 use crate::schema::Schema;
 
 /// The file is read up to this many faults.
-const MOST_FAULTS: usize = 100;
+const MAX_FAULTS: usize = 100;
 
 pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> Result<Exit, Failure> {
     let (language, schema) = store_schema::read(connection).await?;
@@ -35,7 +35,7 @@ pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> 
     }
     match faults.len() {
         0 => Ok(Exit::Done),
-        MOST_FAULTS => Err(Failure::usage(format!("stopped after {MOST_FAULTS} faults"))),
+        MAX_FAULTS => Err(Failure::usage(format!("stopped after {MAX_FAULTS} faults"))),
         count => Err(Failure::usage(format!("the file has {}", counted(count as u64, "fault", "faults")))),
     }
 }
@@ -51,7 +51,7 @@ fn judge(language: Language, schema: &Schema, RelationshipFile { mut records, un
     let mut valid = 0;
     let mut expired = Expired::default();
     let mut faults = Vec::new();
-    while faults.len() < MOST_FAULTS {
+    while faults.len() < MAX_FAULTS {
         match records.next() {
             Ok(None) => break,
             Ok(Some((line, mut tuple))) => {

@@ -25,7 +25,7 @@ Lists the relationships that exist, or existed at that time, the oldest write fi
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The most relationships in one log, which are all held in memory.
-const MOST_RELATIONSHIPS: usize = 1_000_000;
+const MAX_RELATIONSHIPS: usize = 1_000_000;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -104,7 +104,7 @@ pub(in crate::cli) async fn read_log(
     let filter = Some(filter);
     let mut request = ReadRelationshipLogRequest { consistency, filter, cursor: String::new() };
     let mut all = Vec::new();
-    while all.len() < MOST_RELATIONSHIPS {
+    while all.len() < MAX_RELATIONSHIPS {
         let page = cluster.read(async |node| node.history().read_relationship_log(request.clone()).await).await?;
         all.extend(page.relationships);
         if page.cursor.is_empty() {
@@ -112,7 +112,7 @@ pub(in crate::cli) async fn read_log(
         }
         request.cursor = page.cursor;
     }
-    Err(Failure::new(format!("more than {MOST_RELATIONSHIPS} relationships match")).hint("add --relation or --subject"))
+    Err(Failure::new(format!("more than {MAX_RELATIONSHIPS} relationships match")).hint("add --relation or --subject"))
 }
 
 /// Converts a relationship and its write to JSON.

@@ -81,7 +81,7 @@ fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
 /// Reads and validates one file.
 fn validate_file(path: &Path) -> Report {
     match text_file::read(path, FILE_BYTES) {
-        Ok(text) => validate(&Environment { files: &Disk, now: wall_clock(), waiter: None }, path, &text),
+        Ok(text) => validate(&Environment { files: &Disk, now: wall_clock(), cancel_token: None }, path, &text),
         Err(error) => {
             ValidationProblem::unreadable(error.advise_if_too_long(TOO_LONG), path, ValidationProblem::whole).into()
         }

@@ -18,7 +18,7 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::OutputPosition;
 
 /// The most changes passed to a target before it must store them.
-const MOST_AHEAD: usize = 5_000;
+const MAX_AHEAD: usize = 5_000;
 /// How often the cluster is asked for its newest state.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A stream that is behind the cluster and sends nothing for this long is considered dead.
@@ -160,7 +160,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
             }
         }
         // Messages that are already available are included.
-        while ahead > 0 && ahead < MOST_AHEAD {
+        while ahead > 0 && ahead < MAX_AHEAD {
             let Ok(told) = tokio::time::timeout(Duration::ZERO, reader.next()).await else { break };
             take(target, told?, &mut at, &mut ahead).await?;
             lag.reach(at);

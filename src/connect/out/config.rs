@@ -13,7 +13,7 @@ use crate::mapping::{Fault, Problem};
 /// The most relations, permissions or sources in a list of the file.
 const MAX_NAMES: usize = 100;
 /// The most rows of a permission's table, unless the file sets another limit.
-const MOST_ROWS: u64 = 10_000_000;
+const MAX_ROWS: u64 = 10_000_000;
 
 /// The definition of an output.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,7 +182,7 @@ fn read(written: Written, text: &str, faults: &mut Vec<Fault>) -> OutputConfig {
             faults.push(Fault::new(other.span().start, APART));
         }
         let questions = permissions.iter().filter_map(|written| permission(written, faults)).collect();
-        let most_rows = most_rows.map_or(MOST_ROWS, Spanned::into_inner);
+        let most_rows = most_rows.map_or(MAX_ROWS, Spanned::into_inner);
         return OutputConfig { name, what: OutputContent::Permissions { questions, most_rows } };
     }
     if let Some(most_rows) = most_rows {
@@ -255,7 +255,7 @@ mod tests {
         let expected = [("document", "viewer"), ("folder", "")].map(|(of, name)| (of.to_owned(), name.to_owned()));
         assert_eq!(filters, expected);
         let outline = OutputConfig::parse("name = \"pages\"\npermissions = [\"document#view\"]").expect("valid");
-        assert!(matches!(outline.what(), OutputContent::Permissions { most_rows: MOST_ROWS, .. }), "{outline:?}");
+        assert!(matches!(outline.what(), OutputContent::Permissions { most_rows: MAX_ROWS, .. }), "{outline:?}");
         let statements = "name = \"shares\"
 [statements.\"document#viewer\"]
 touch = \"INSERT INTO s VALUES ({resource_id}, {subject_id}, {expires_at})\"

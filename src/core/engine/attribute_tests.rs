@@ -259,7 +259,7 @@ fn a_tree_leaves_calls_out() {
     let tree = |top: &str| {
         let bench = bench(top);
         let now = bench.check_context.now;
-        let waiter = CancelToken::default();
+        let cancel_token = CancelToken::default();
         expand(
             &bench.plan,
             &*bench.view,
@@ -267,7 +267,7 @@ fn a_tree_leaves_calls_out() {
             &relation_name("top"),
             now,
             &SuspendedSubjects::NONE,
-            &waiter,
+            &cancel_token,
         )
         .unwrap()
         .body

@@ -32,7 +32,7 @@ pub struct Budget {
     /// How many steps the evaluations of all caveats may take together.
     pub max_caveat_steps: u64,
     /// Who waits for the answer.
-    pub waiter: CancelToken,
+    pub cancel_token: CancelToken,
 }
 
 impl Default for Budget {
@@ -42,14 +42,14 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The default limits, for work on behalf of `waiter`.
+    /// The default limits, for work on behalf of `cancel_token`.
     #[must_use]
-    pub fn on_behalf_of(waiter: CancelToken) -> Self {
+    pub fn on_behalf_of(cancel_token: CancelToken) -> Self {
         Self {
             max_depth: DEFAULT_MAX_DEPTH,
             max_steps: DEFAULT_MAX_STEPS,
             max_caveat_steps: DEFAULT_MAX_CAVEAT_STEPS,
-            waiter,
+            cancel_token,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Meter {
             return Err(CheckError::StepsExceeded { max_steps: self.budget.max_steps });
         }
         // The first read asks too: one request may consist of many small checks.
-        if self.reads.is_multiple_of(READS_PER_CANCEL_CHECK) && !self.budget.waiter.waits() {
+        if self.reads.is_multiple_of(READS_PER_CANCEL_CHECK) && !self.budget.cancel_token.waits() {
             return Err(CheckError::GivenUp);
         }
         self.reads += 1;

@@ -111,10 +111,10 @@ pub fn expand(
     permission: &RelationName,
     now: TimestampMs,
     suspended: &SuspendedSubjects,
-    waiter: &CancelToken,
+    cancel_token: &CancelToken,
 ) -> Result<ExpandedTree, ExpandError> {
     resource_member(plan, resource, permission)?;
-    let tree = Expansion { plan, view, now, waiter, takes_away: false, path: Vec::new(), levels: 0, parts: 0 }
+    let tree = Expansion { plan, view, now, cancel_token, takes_away: false, path: Vec::new(), levels: 0, parts: 0 }
         .below(|this| this.member(resource, permission))?;
     Ok(suspension::exclude_from_tree(suspended, tree)?)
 }
@@ -123,7 +123,7 @@ struct Expansion<'a> {
     plan: &'a Plan,
     view: &'a dyn TupleReader,
     now: TimestampMs,
-    waiter: &'a CancelToken,
+    cancel_token: &'a CancelToken,
     /// Whether the next node excludes: it is on the right side of an odd number of exclusions.
     takes_away: bool,
     /// The members that are being expanded, from the root down.
@@ -331,7 +331,7 @@ impl<'a> Expansion<'a> {
     }
 
     fn part(&mut self) -> Result<(), ExpandError> {
-        if self.parts.is_multiple_of(PARTS_PER_CANCEL_CHECK) && !self.waiter.waits() {
+        if self.parts.is_multiple_of(PARTS_PER_CANCEL_CHECK) && !self.cancel_token.waits() {
             return Err(CheckError::GivenUp.into());
         }
         self.parts += 1;

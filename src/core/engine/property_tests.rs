@@ -700,7 +700,7 @@ struct ScopedQueries<'a> {
 impl ScopedQueries<'_> {
     /// Everything that can be looked up about `question` beginning with one object, in words.
     fn lookups(&self, view: &dyn TupleReader, question: &Question, object: &ObjectRef) -> String {
-        let turn = BatchContext { now: NOW, waiter: CancelToken::default() };
+        let turn = BatchContext { now: NOW, cancel_token: CancelToken::default() };
         let permission = question.member.clone().expect("one is named");
         let asked = ResourceQuestion {
             resource_type: question.definition.clone(),

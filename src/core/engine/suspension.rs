@@ -236,8 +236,8 @@ mod tests {
         let tree = |document: &str, suspended: &SuspendedSubjects| {
             let resource = object(document);
             let view = relation_name("view");
-            let waiter = CancelToken::default();
-            expand(&fixture.plan, &*fixture.view, &resource, &view, TimestampMs(0), suspended, &waiter).unwrap()
+            let cancel_token = CancelToken::default();
+            expand(&fixture.plan, &*fixture.view, &resource, &view, TimestampMs(0), suspended, &cancel_token).unwrap()
         };
         let none = &SuspendedSubjects::NONE;
         let some = &fixture.check_context.suspended;

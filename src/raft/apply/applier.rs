@@ -265,23 +265,23 @@ impl<S: StateStore> Applier<S> {
         let write_time = (author.is_some() || self.keeps_write_times(store, &command.body)?).then_some(now);
         let op_id = command.op_id;
         let term = log_id.leader_id.term;
-        let stamp = CommandContext { at, now, write_time, author, op_id, level, term, sources };
+        let context = CommandContext { at, now, write_time, author, op_id, level, term, sources };
         let applied = match command.body.keyed() {
             _ if self.lacks_store(store, &command.body)? => Applied::first(at, Outcome::Refused(Refusal::UnknownStore)),
-            None => Applied::first(at, self.body(store, batch, stamp, &command.body)?),
+            None => Applied::first(at, self.body(store, batch, context, &command.body)?),
             Some((id, request)) => match batch.request(id, &request.key)?.filter(|_| !Mutant::DedupeInMemory.is_on()) {
                 Some(record) => idempotency::recall(&record, request, at)?,
                 None => {
-                    let outcome = self.body(store, batch, stamp, &command.body)?;
-                    idempotency::remember(batch, &mut self.state, stamp, id, request, &outcome)?;
+                    let outcome = self.body(store, batch, context, &command.body)?;
+                    idempotency::remember(batch, &mut self.state, context, id, request, &outcome)?;
                     Applied::first(at, outcome)
                 }
             },
         };
         if level < FeatureLevel::PROVENANCE && self.settings.level >= FeatureLevel::PROVENANCE {
-            history::begin(batch, stamp)?;
+            history::begin(batch, context)?;
         }
-        idempotency::forget(batch, &mut self.state, stamp)?;
+        idempotency::forget(batch, &mut self.state, context)?;
         Ok(applied)
     }
 
@@ -306,17 +306,17 @@ impl<S: StateStore> Applier<S> {
         &mut self,
         store: &S,
         batch: &mut S::Batch<'_>,
-        stamp: CommandContext<'_>,
+        context: CommandContext<'_>,
         body: &CommandBody,
     ) -> Result<Outcome, StoreError> {
         if body.level() > self.settings.level {
             return Ok(Outcome::Refused(Refusal::WrongLevel { current: self.settings.level }));
         }
         match body {
-            CommandBody::WriteTuples(write) => tuples::write(store, batch, stamp, write, None),
-            CommandBody::DeleteTuples(delete) => tuples::delete(store, batch, stamp, delete, None),
-            CommandBody::WriteSchema(write) => tuples::write_schema(store, batch, stamp, write),
-            CommandBody::ChangeCounter(change) => counters::change(batch, stamp.at, change),
+            CommandBody::WriteTuples(write) => tuples::write(store, batch, context, write, None),
+            CommandBody::DeleteTuples(delete) => tuples::delete(store, batch, context, delete, None),
+            CommandBody::WriteSchema(write) => tuples::write_schema(store, batch, context, write),
+            CommandBody::ChangeCounter(change) => counters::change(batch, context.at, change),
             CommandBody::AdmitNode(_) => {
                 let node_id = self.state.next_node_id;
                 self.state.next_node_id += 1;
@@ -324,12 +324,12 @@ impl<S: StateStore> Applier<S> {
             }
             CommandBody::AdvanceWatermark { oldest } => {
                 // The state right before this entry is the newest that certainly exists.
-                let oldest = (*oldest).min(Revision::new(stamp.at.index().saturating_sub(1)));
+                let oldest = (*oldest).min(Revision::new(context.at.index().saturating_sub(1)));
                 batch.expire_below(oldest);
                 suspensions::forget_ended(batch, &mut self.suspensions, oldest)?;
                 Ok(Outcome::Done)
             }
-            CommandBody::SetFloors(set) => floors::set(batch, &mut self.floors, stamp.at, set),
+            CommandBody::SetFloors(set) => floors::set(batch, &mut self.floors, context.at, set),
             CommandBody::RaiseLevel(raise) => {
                 let members = self.members();
                 cluster_settings::raise(batch, &mut self.settings, &members, raise)
@@ -341,26 +341,26 @@ impl<S: StateStore> Applier<S> {
             CommandBody::SetHomeRegion { region } => {
                 cluster_settings::set_home(batch, &mut self.settings, region.as_ref())
             }
-            CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, stamp, remove),
-            CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, stamp, step, None),
-            CommandBody::JudgedChange(judged) => tuples::judged(store, batch, stamp, judged),
-            CommandBody::CreateStore(create) => stores::create(store, batch, stamp, create, ""),
+            CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
+            CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),
+            CommandBody::JudgedChange(judged) => tuples::judged(store, batch, context, judged),
+            CommandBody::CreateStore(create) => stores::create(store, batch, context, create, ""),
             CommandBody::DeleteStore(delete) => {
                 let Self { floors, shadows, points, sources, suspensions, .. } = self;
-                stores::delete(store, batch, (floors, shadows, points, sources, suspensions), stamp, *delete)
+                stores::delete(store, batch, (floors, shadows, points, sources, suspensions), context, *delete)
             }
-            CommandBody::SetShadow(set) => shadows::set(batch, &mut self.shadows, stamp.at, set),
+            CommandBody::SetShadow(set) => shadows::set(batch, &mut self.shadows, context.at, set),
             CommandBody::ChangeSuspensions(change) => {
-                history::note_time(batch, stamp)?;
-                suspensions::change(batch, &mut self.suspensions, stamp, change)
+                history::note_time(batch, context)?;
+                suspensions::change(batch, &mut self.suspensions, context, change)
             }
-            CommandBody::ChangeReleases(change) => schema_versions::change(store, batch, stamp, change),
-            CommandBody::Ingest(ingest) => sources::ingest(batch, stamp, ingest),
-            CommandBody::ChangeSource(change) => sources::change(batch, &mut self.sources, stamp, change),
-            CommandBody::ChangePoints(change) => enforcement_points::change(batch, &mut self.points, stamp, change),
-            CommandBody::Modelled(change) => openfga::change(store, batch, stamp, change),
-            CommandBody::Authored(authored) => self.body(store, batch, stamp, &authored.change),
-            CommandBody::UndoTuples(undo) => history::undo(store, batch, stamp, undo),
+            CommandBody::ChangeReleases(change) => schema_versions::change(store, batch, context, change),
+            CommandBody::Ingest(ingest) => sources::ingest(batch, context, ingest),
+            CommandBody::ChangeSource(change) => sources::change(batch, &mut self.sources, context, change),
+            CommandBody::ChangePoints(change) => enforcement_points::change(batch, &mut self.points, context, change),
+            CommandBody::Modelled(change) => openfga::change(store, batch, context, change),
+            CommandBody::Authored(authored) => self.body(store, batch, context, &authored.change),
+            CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),
         }
     }
 

@@ -149,33 +149,33 @@ impl PointTable {
 pub(super) fn change<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<PointTable>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     ChangePoints { store, change }: &ChangePoints,
 ) -> Result<Outcome, StoreError> {
     let before = Arc::clone(table);
     let outcome = match change {
-        PointChange::Register(register) => match begin(table, stamp.at, *store, register, None) {
+        PointChange::Register(register) => match begin(table, context.at, *store, register, None) {
             Ok(at) => Outcome::PointRegistered { at },
             Err(refusal) => return Ok(Outcome::Refused(refusal)),
         },
         PointChange::RegisterUnawaited { register, max_staleness_ms } => {
-            match begin(table, stamp.at, *store, register, Some(*max_staleness_ms)) {
+            match begin(table, context.at, *store, register, Some(*max_staleness_ms)) {
                 Ok(at) => Outcome::PointRegistered { at },
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }
         }
-        PointChange::GiveUp { term, .. } if *term != stamp.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
+        PointChange::GiveUp { term, .. } if *term != context.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
         PointChange::GiveUp { instance, registered_at, .. } => {
             let known = table.registration(*store, *instance, *registered_at);
             let known = known.filter(|point| point.given_up_at.is_none());
             if let Some(known) = known {
-                let given_up = PointRecord { given_up_at: Some(stamp.at), ..PointRecord::clone(known) };
+                let given_up = PointRecord { given_up_at: Some(context.at), ..PointRecord::clone(known) };
                 Arc::make_mut(table).by_instance.insert(*instance, Arc::new(given_up));
             }
             Outcome::Done
         }
         PointChange::SetMode { resource_type, setting } => {
-            match set_mode(table, stamp.at, *store, resource_type, *setting) {
+            match set_mode(table, context.at, *store, resource_type, *setting) {
                 Ok(()) => Outcome::Done,
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }

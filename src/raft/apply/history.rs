@@ -25,8 +25,8 @@ pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author>
 }
 
 /// Notes that every change after this command has its time.
-pub(super) fn begin<B: StateBatch>(batch: &mut B, stamp: CommandContext<'_>) -> Result<(), StoreError> {
-    batch.put_ledger(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(stamp.at, stamp.now))))
+pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
+    batch.put_ledger(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
 }
 
 /// The entry after which the changes of all stores have their times, and its own time; `None` below that level.
@@ -36,8 +36,8 @@ pub fn timed_since(ledger: &dyn KeyValues) -> Result<Option<(Revision, Timestamp
 }
 
 /// Notes the time of a command that changes answers, and is in no changelog.
-pub(super) fn note_time<B: StateBatch>(batch: &mut B, stamp: CommandContext<'_>) -> Result<(), StoreError> {
-    let key = [&[TIMES][..], &(!stamp.now.0).to_be_bytes(), &(!stamp.at.index()).to_be_bytes()].concat();
+pub(super) fn note_time<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
+    let key = [&[TIMES][..], &(!context.now.0).to_be_bytes(), &(!context.at.index()).to_be_bytes()].concat();
     batch.put_ledger(StoreId::DEFAULT, &key, Some(&[]))
 }
 
@@ -86,7 +86,7 @@ impl CommandContext<'_> {
 pub(super) fn undo<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     UndoTuples { of: _, planned_at, write }: &UndoTuples,
 ) -> Result<Outcome, StoreError> {
     // Of a deletion that history no longer needs, some nodes still have a trace, and others none.
@@ -103,5 +103,5 @@ pub(super) fn undo<S: StateStore>(
             }
         }
     }
-    tuples::write(store, batch, stamp, write, None)
+    tuples::write(store, batch, context, write, None)
 }

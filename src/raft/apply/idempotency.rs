@@ -14,14 +14,14 @@ use crate::{Applied, KeyedRequest, Outcome, Refusal, codec};
 pub(super) fn remember<B: StateBatch>(
     batch: &mut B,
     state: &mut AppliedState,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     store: StoreId,
     request: &KeyedRequest,
     outcome: &Outcome,
 ) -> Result<(), StoreError> {
-    let Some(record) = request_record(request, stamp.at, stamp.now, outcome) else { return Ok(()) };
+    let Some(record) = request_record(request, context.at, context.now, outcome) else { return Ok(()) };
     batch.put_request(store, &request.key, &record)?;
-    state.oldest_request.get_or_insert((stamp.at, stamp.now));
+    state.oldest_request.get_or_insert((context.at, context.now));
     Ok(())
 }
 
@@ -29,12 +29,12 @@ pub(super) fn remember<B: StateBatch>(
 pub(super) fn forget<B: StateBatch>(
     batch: &mut B,
     state: &mut AppliedState,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
 ) -> Result<(), StoreError> {
     for _ in 0..limits::IDEMPOTENCY_KEYS_FORGOTTEN_PER_ENTRY {
         let Some((at, time)) = state.oldest_request else { return Ok(()) };
-        let entries = stamp.at.index().saturating_sub(at.index());
-        let millis = stamp.now.0.saturating_sub(time.0);
+        let entries = context.at.index().saturating_sub(at.index());
+        let millis = context.now.0.saturating_sub(time.0);
         if entries < limits::IDEMPOTENCY_WINDOW_ENTRIES || millis < limits::IDEMPOTENCY_WINDOW_MS {
             return Ok(());
         }

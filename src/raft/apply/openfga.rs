@@ -11,43 +11,45 @@ use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
 pub(super) fn change<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     change: &OpenfgaChange,
 ) -> Result<Outcome, StoreError> {
     match change {
-        OpenfgaChange::CreateStore { create, label } => stores::create(store, batch, stamp, create, label),
+        OpenfgaChange::CreateStore { create, label } => stores::create(store, batch, context, create, label),
         OpenfgaChange::WriteModel(write) | OpenfgaChange::WriteModelOnce { write, .. } => {
-            write_model(batch, stamp, write)
+            write_model(batch, context, write)
         }
-        OpenfgaChange::WriteTuples(write) => write_tuples(batch, stamp, write, &[]),
-        OpenfgaChange::WriteDated { write, times } => write_tuples(batch, stamp, write, times),
-        OpenfgaChange::WriteAssertions { store, model, bytes } => write_assertions(batch, stamp, *store, *model, bytes),
+        OpenfgaChange::WriteTuples(write) => write_tuples(batch, context, write, &[]),
+        OpenfgaChange::WriteDated { write, times } => write_tuples(batch, context, write, times),
+        OpenfgaChange::WriteAssertions { store, model, bytes } => {
+            write_assertions(batch, context, *store, *model, bytes)
+        }
     }
 }
 
 fn write_assertions<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     store: StoreId,
     model: ModelUlid,
     bytes: &[u8],
 ) -> Result<Outcome, StoreError> {
-    batch.put_assertions(store, stamp.at, model, bytes)?;
+    batch.put_assertions(store, context.at, model, bytes)?;
     Ok(Outcome::Done)
 }
 
 fn write_model<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     write: &WriteModel,
 ) -> Result<Outcome, StoreError> {
     let WriteModel { store, id, text } = write;
     if batch.has_model(*store, *id)? {
         return Ok(Outcome::Refused(Refusal::ModelExists));
     }
-    batch.put_model(*store, (stamp.at, stamp.at), *id, text)?;
-    stamp.date_schema(batch, *store)?;
-    batch.put_change(*store, stamp.at, &stamp.schema_change(metadata_of(stamp.now)))?;
+    batch.put_model(*store, (context.at, context.at), *id, text)?;
+    context.date_schema(batch, *store)?;
+    batch.put_change(*store, context.at, &context.schema_change(metadata_of(context.now)))?;
     Ok(Outcome::Done)
 }
 
@@ -55,7 +57,7 @@ fn write_model<B: StateBatch>(
 /// their own, which are those of an earlier system, and never in the future.
 fn write_tuples<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     write: &OpenfgaWrite,
     times: &[Option<TimestampMs>],
 ) -> Result<Outcome, StoreError> {
@@ -65,10 +67,10 @@ fn write_tuples<B: StateBatch>(
     {
         return Ok(Outcome::Refused(refusal));
     }
-    if let Some(refusal) = stamp.sources.refuse(*store, write.keys()) {
+    if let Some(refusal) = context.sources.refuse(*store, write.keys()) {
         return Ok(Outcome::Refused(refusal));
     }
-    let counts = |it: &Qualifiers| !it.expired(stamp.now);
+    let counts = |it: &Qualifiers| !it.expired(context.now);
     let mut updates = Vec::with_capacity(deletes.len() + writes.len());
     for key in deletes {
         match batch.lookup(*store, key)?.filter(counts) {
@@ -96,14 +98,14 @@ fn write_tuples<B: StateBatch>(
     }
     let (deleted, written) = updates.split_at(first);
     for TupleUpdate { tuple, .. } in deleted {
-        batch.delete(*store, stamp.at, &tuple.key)?;
+        batch.delete(*store, context.at, &tuple.key)?;
     }
     for (TupleUpdate { tuple, .. }, own) in written.iter().zip(own_times) {
-        let time = own.zip(stamp.write_time).map(|(own, now)| own.min(now)).or(stamp.tuple_time());
-        batch.put_at_time(*store, stamp.at, tuple, time)?;
+        let time = own.zip(context.write_time).map(|(own, now)| own.min(now)).or(context.tuple_time());
+        batch.put_at_time(*store, context.at, tuple, time)?;
     }
     if !updates.is_empty() {
-        batch.put_change(*store, stamp.at, &stamp.change(updates, metadata_of(stamp.now)))?;
+        batch.put_change(*store, context.at, &context.change(updates, metadata_of(context.now)))?;
     }
     Ok(Outcome::Done)
 }

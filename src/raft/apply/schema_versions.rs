@@ -17,11 +17,11 @@ use crate::{ChangeReleases, Outcome, Refusal, ReleaseChange, StartRollout};
 pub(super) fn change<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     ChangeReleases { store: id, change }: &ChangeReleases,
 ) -> Result<Outcome, StoreError> {
     let id = *id;
-    let at = stamp.at;
+    let at = context.at;
     let mut releases = batch.releases(id)?.as_deref().cloned().unwrap_or_default();
     let mut outcome = Outcome::Done;
     let judges_otherwise = match change {
@@ -31,10 +31,10 @@ pub(super) fn change<S: StateStore>(
                 return Ok(Outcome::SchemaKept { version: kept.id });
             }
             let version = SchemaVersionId::new(at, text);
-            if let Some(refusal) = keep(batch, id, &mut releases, stamp, version, text, false)? {
+            if let Some(refusal) = keep(batch, id, &mut releases, context, version, text, false)? {
                 return Ok(Outcome::Refused(refusal));
             }
-            stamp.date_schema(batch, id)?;
+            context.date_schema(batch, id)?;
             outcome = Outcome::SchemaKept { version };
             false
         }
@@ -42,7 +42,7 @@ pub(super) fn change<S: StateStore>(
             match (releases.kept.iter_mut().find(|kept| kept.id == *version), text) {
                 (Some(kept), _) => kept.released = true,
                 (None, Some(text)) if SchemaVersionId::new(version.written_at(), text) == *version => {
-                    if let Some(refusal) = keep(batch, id, &mut releases, stamp, *version, text, true)? {
+                    if let Some(refusal) = keep(batch, id, &mut releases, context, *version, text, true)? {
                         return Ok(Outcome::Refused(refusal));
                     }
                 }
@@ -65,7 +65,7 @@ pub(super) fn change<S: StateStore>(
             false
         }
         ReleaseChange::StartRollout(start) => {
-            if let Some(refusal) = judge_start(store, batch, id, &releases, stamp, start)? {
+            if let Some(refusal) = judge_start(store, batch, id, &releases, context, start)? {
                 return Ok(Outcome::Refused(refusal));
             }
             let StartRollout { version, by, share, .. } = *start;
@@ -91,7 +91,7 @@ pub(super) fn change<S: StateStore>(
                 || StoreError::Corrupt { place: "schema releases", what: "a text that is named is gone".into() };
             let schema = schema.flatten().ok_or_else(missing)?;
             let language = store.view(id, store.applied())?.metadata().schema()?.map(|in_force| in_force.language);
-            enforce(batch, stamp, id, language, &schema)?;
+            enforce(batch, context, id, language, &schema)?;
             // Once in force, it is kept like all others.
             releases.kept.retain(|kept| kept.released || kept.id != *version);
             true
@@ -106,7 +106,7 @@ pub(super) fn change<S: StateStore>(
     batch.put_releases(id, at, &releases)?;
     if judges_otherwise {
         // Caches of answers must be notified.
-        batch.put_change(id, at, &stamp.schema_change(String::new()))?;
+        batch.put_change(id, at, &context.schema_change(String::new()))?;
     }
     Ok(outcome)
 }
@@ -114,17 +114,17 @@ pub(super) fn change<S: StateStore>(
 /// Activates a version, be it a schema or a model.
 fn enforce<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     store: StoreId,
     language: Option<Language>,
     StoredSchema { written_at, text, .. }: &StoredSchema,
 ) -> Result<(), StoreError> {
     match language {
         Some(Language::Openfga) => {
-            let id = ModelUlid::new(stamp.now, stamp.op_id);
-            batch.put_model(store, (stamp.at, *written_at), id, text)
+            let id = ModelUlid::new(context.now, context.op_id);
+            batch.put_model(store, (context.at, *written_at), id, text)
         }
-        Some(Language::Spicedb) | None => batch.enforce_schema(store, stamp.at, *written_at, text),
+        Some(Language::Spicedb) | None => batch.enforce_schema(store, context.at, *written_at, text),
     }
 }
 
@@ -152,7 +152,7 @@ fn judge_start<S: StateStore>(
     batch: &mut S::Batch<'_>,
     id: StoreId,
     releases: &SchemaReleases,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     start: &StartRollout,
 ) -> Result<Option<Refusal>, StoreError> {
     if let Some(Rollout { version, .. }) = releases.rollout {
@@ -170,5 +170,5 @@ fn judge_start<S: StateStore>(
     let view = store.view(id, store.applied())?;
     let StartRollout { orphan_guards, judged_at, expired_by, .. } = start;
     let guards = OrphanGuards { store: id, filters: orphan_guards, judged_at: *judged_at, expired_by: *expired_by };
-    preconditions::orphans(store, &*view, &guards, stamp.now, stamp.level)
+    preconditions::orphans(store, &*view, &guards, context.now, context.level)
 }

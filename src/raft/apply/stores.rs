@@ -42,7 +42,7 @@ impl StoreCounters {
 pub(super) fn create<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     create: &CreateStore,
     label: &str,
 ) -> Result<Outcome, StoreError> {
@@ -62,7 +62,7 @@ pub(super) fn create<S: StateStore>(
     };
     let name = name.clone();
     let label = label.to_owned();
-    let created = StoreRecord { id, ulid: *ulid, name, label, language: *language, created_at: stamp.at };
+    let created = StoreRecord { id, ulid: *ulid, name, label, language: *language, created_at: context.at };
     batch.put_store(&created)?;
     StoreCounters { last: id, stores: stores + 1 }.write(batch)?;
     Ok(Outcome::StoreCreated { store: id })
@@ -82,13 +82,13 @@ pub(super) fn delete<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
     (floors, shadows, points, sources, suspended): Tables<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     delete: DeleteStore,
 ) -> Result<Outcome, StoreError> {
     let Some(gone) = store.find_store(&StoreRef::Ulid(delete.ulid))? else {
         return Ok(Outcome::Refused(Refusal::UnknownStore));
     };
-    batch.delete_store(stamp.at, &gone)?;
+    batch.delete_store(context.at, &gone)?;
     floors::forget(batch, floors, gone.id)?;
     shadows::forget(batch, shadows, gone.id)?;
     sources::forget(batch, sources, gone.id)?;
@@ -97,7 +97,7 @@ pub(super) fn delete<S: StateStore>(
     let StoreCounters { last, stores } = StoreCounters::read(store)?;
     StoreCounters { last, stores: stores.saturating_sub(1) }.write(batch)?;
     // This change wakes watchers of the store, and lets history release its data.
-    let change = ChangeRecord { op_id: stamp.op_id, schema_changed: true, ..ChangeRecord::default() };
-    batch.put_change(gone.id, stamp.at, &change)?;
+    let change = ChangeRecord { op_id: context.op_id, schema_changed: true, ..ChangeRecord::default() };
+    batch.put_change(gone.id, context.at, &change)?;
     Ok(Outcome::Done)
 }

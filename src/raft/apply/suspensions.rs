@@ -50,7 +50,7 @@ pub(crate) fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreE
 pub(super) fn change<B: StateBatch>(
     batch: &mut B,
     history: &mut Arc<SuspensionHistory>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     ChangeSuspensions { scope, subjects, change }: &ChangeSuspensions,
 ) -> Result<Outcome, StoreError> {
     let ends = |terms: &SuspensionTerms| match change {
@@ -80,13 +80,13 @@ pub(super) fn change<B: StateBatch>(
     for (subject, ending) in subjects.iter().zip(ending) {
         for before in &ending {
             changed.remove(before);
-            put(batch, changed, Suspension { to: Some(stamp.at), ..Suspension::clone(before) })?;
+            put(batch, changed, Suspension { to: Some(context.at), ..Suspension::clone(before) })?;
         }
         if let Some(terms) = terms {
-            let start = ending.first().map_or(SuspensionStart { index: stamp.at, time: stamp.now }, |it| it.start);
+            let start = ending.first().map_or(SuspensionStart { index: context.at, time: context.now }, |it| it.start);
             let subject = subject.clone();
             let terms = Arc::clone(terms);
-            put(batch, changed, Suspension { subject, scope: *scope, terms, start, from: stamp.at, to: None })?;
+            put(batch, changed, Suspension { subject, scope: *scope, terms, start, from: context.at, to: None })?;
         }
     }
     forget_ended(batch, history, Revision::ZERO)?;

@@ -28,7 +28,7 @@ fn before<S: StateStore>(store: &S, id: StoreId) -> Result<Arc<dyn ReadView>, St
 pub(super) fn write<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     write: &WriteTuples,
     since: Option<&PrescanDelta<'_>>,
 ) -> Result<Outcome, StoreError> {
@@ -36,33 +36,33 @@ pub(super) fn write<S: StateStore>(
         return Ok(Outcome::Refused(refusal));
     }
     let keys = write.updates.iter().map(|update| &update.tuple.key);
-    if let Some(refusal) = stamp.sources.refuse(write.store, keys) {
+    if let Some(refusal) = context.sources.refuse(write.store, keys) {
         return Ok(Outcome::Refused(refusal));
     }
     if !write.preconditions.is_empty() {
         let view = before(store, write.store)?;
-        if let Some(refusal) = preconditions::preconditions(&*view, &write.preconditions, stamp.now, since)? {
+        if let Some(refusal) = preconditions::preconditions(&*view, &write.preconditions, context.now, since)? {
             return Ok(Outcome::Refused(refusal));
         }
     }
-    if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, stamp)? {
+    if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, context)? {
         return Ok(Outcome::Refused(refusal));
     }
     let mut changed = Vec::with_capacity(write.updates.len());
-    let mut told = DeleteEvents::at(stamp.level);
+    let mut told = DeleteEvents::at(context.level);
     if write.replaces_values() {
         let view = before(store, write.store)?;
         let tuples = view.tuples();
         for update in write.updates.iter().filter(|update| update.kind.replaces()) {
             for other in other_values(&*tuples, &update.tuple.key)? {
-                changed.extend(apply_update(batch, write.store, stamp, &other, &mut told)?);
+                changed.extend(apply_update(batch, write.store, context, &other, &mut told)?);
             }
         }
     }
     for update in &write.updates {
-        changed.extend(apply_update(batch, write.store, stamp, update, &mut told)?);
+        changed.extend(apply_update(batch, write.store, context, update, &mut told)?);
     }
-    record_change(batch, write.store, stamp, changed, &write.metadata_json)?;
+    record_change(batch, write.store, context, changed, &write.metadata_json)?;
     Ok(Outcome::Done)
 }
 
@@ -86,7 +86,7 @@ pub(super) fn other_values(tuples: &dyn TupleReader, key: &TupleKey) -> Result<V
 fn apply_update<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
-    stamp @ CommandContext { at, .. }: CommandContext<'_>,
+    context @ CommandContext { at, .. }: CommandContext<'_>,
     update: &TupleUpdate,
     told: &mut DeleteEvents,
 ) -> Result<Option<TupleUpdate>, StoreError> {
@@ -96,7 +96,7 @@ fn apply_update<B: StateBatch>(
             if current.as_ref() == Some(&update.tuple.qualifiers) {
                 return Ok(None);
             }
-            batch.put_at_time(store, at, &update.tuple, stamp.tuple_time())?;
+            batch.put_at_time(store, at, &update.tuple, context.tuple_time())?;
             Ok(Some(TupleUpdate { kind: update.kind.unmarked(), tuple: update.tuple.clone() }))
         }
         UpdateKind::Delete => {
@@ -111,12 +111,12 @@ fn apply_update<B: StateBatch>(
 pub(super) fn delete<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     delete: &DeleteTuples,
     since: Option<&PrescanDelta<'_>>,
 ) -> Result<Outcome, StoreError> {
     let view = before(store, delete.store)?;
-    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, stamp.now, since)? {
+    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since.filter(|_| !delete.allow_partial) {
@@ -125,7 +125,7 @@ pub(super) fn delete<S: StateStore>(
     };
     let taken = match known {
         Some(DeletionMatches { tuples, end }) => {
-            let is_over = |tuple: &Tuple| tuple.qualifiers.expired(stamp.now);
+            let is_over = |tuple: &Tuple| tuple.qualifiers.expired(context.now);
             let (expired, mut tuples): (Vec<_>, Vec<_>) = tuples.into_iter().partition(is_over);
             let count = tuples.len() as u64;
             if count <= delete.limit && end.is_some() {
@@ -134,13 +134,13 @@ pub(super) fn delete<S: StateStore>(
             tuples.extend(expired);
             (count <= delete.limit).then_some(DeletionBatch { tuples, count, partial: false })
         }
-        None if stamp.level < FeatureLevel::EXPIRATION => preconditions::deletions(&*view, delete, stamp.now)?,
-        None => preconditions::deletions_of_the_living(&*view, delete, stamp.now)?,
+        None if context.level < FeatureLevel::EXPIRATION => preconditions::deletions(&*view, delete, context.now)?,
+        None => preconditions::deletions_of_the_living(&*view, delete, context.now)?,
     };
     let Some(DeletionBatch { tuples, count, partial }) = taken else {
         return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
     };
-    if let Some(refusal) = remove(batch, stamp, delete, tuples)? {
+    if let Some(refusal) = remove(batch, context, delete, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
     Ok(Outcome::Deleted { count, partial })
@@ -150,21 +150,21 @@ pub(super) fn delete<S: StateStore>(
 pub(super) fn delete_step<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     step: &DeleteStep,
     since: Option<&PrescanDelta<'_>>,
 ) -> Result<Outcome, StoreError> {
     let delete = &step.delete;
     let view = before(store, delete.store)?;
-    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, stamp.now, since)? {
+    if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since {
         Some(since) => since.removed(&*view, &delete.filter, step.after.as_ref())?,
         None => None,
     };
-    let (DeletionBatch { tuples, count, .. }, last) = preconditions::step(&*view, step, stamp.now, known)?;
-    if let Some(refusal) = remove(batch, stamp, delete, tuples)? {
+    let (DeletionBatch { tuples, count, .. }, last) = preconditions::step(&*view, step, context.now, known)?;
+    if let Some(refusal) = remove(batch, context, delete, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
     Ok(match last {
@@ -177,52 +177,52 @@ pub(super) fn delete_step<S: StateStore>(
 pub(super) fn judged<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     judged: &PrescannedChange,
 ) -> Result<Outcome, StoreError> {
     let view = before(store, judged.change.store())?;
-    let Some(since) = PrescanDelta::read(store, &*view, judged, stamp.level)? else {
+    let Some(since) = PrescanDelta::read(store, &*view, judged, context.level)? else {
         return Ok(Outcome::Refused(Refusal::JudgementOutdated));
     };
     match &judged.change {
-        TupleChange::Write(change) => write(store, batch, stamp, change, Some(&since)),
-        TupleChange::Delete(change) => delete(store, batch, stamp, change, Some(&since)),
-        TupleChange::DeleteStep(change) => delete_step(store, batch, stamp, change, Some(&since)),
+        TupleChange::Write(change) => write(store, batch, context, change, Some(&since)),
+        TupleChange::Delete(change) => delete(store, batch, context, change, Some(&since)),
+        TupleChange::DeleteStep(change) => delete_step(store, batch, context, change, Some(&since)),
     }
 }
 
 /// Removes all of the tuples, or none if a source owns one of them.
 fn remove<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     delete: &DeleteTuples,
     tuples: Vec<Tuple>,
 ) -> Result<Option<Refusal>, StoreError> {
-    if let Some(refusal) = stamp.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
+    if let Some(refusal) = context.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
         return Ok(Some(refusal));
     }
     let mut updates = Vec::with_capacity(tuples.len());
-    let mut told = DeleteEvents::at(stamp.level);
+    let mut told = DeleteEvents::at(context.level);
     for tuple in tuples {
-        batch.delete(delete.store, stamp.at, &tuple.key)?;
+        batch.delete(delete.store, context.at, &tuple.key)?;
         updates.push(told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
     }
-    record_change(batch, delete.store, stamp, updates, &delete.metadata_json)?;
+    record_change(batch, delete.store, context, updates, &delete.metadata_json)?;
     Ok(None)
 }
 
 /// Removes the tuples that still exist and had expired by the given time.
 pub(super) fn remove_expired<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     remove: &RemoveExpired,
 ) -> Result<Outcome, StoreError> {
     let mut updates = Vec::with_capacity(remove.keys.len());
-    let mut told = DeleteEvents::at(stamp.level);
+    let mut told = DeleteEvents::at(context.level);
     let is_over = |it: &Qualifiers| it.expired(remove.until) || Mutant::RemoveReplaced.is_on();
     for key in &remove.keys {
         let Some(qualifiers) = batch.lookup(remove.store, key)?.filter(is_over) else { continue };
-        batch.delete(remove.store, stamp.at, key)?;
+        batch.delete(remove.store, context.at, key)?;
         updates.push(told.deletion(key.clone(), qualifiers, &Qualifiers::default()));
     }
     let count = updates.len() as u64;
@@ -232,7 +232,7 @@ pub(super) fn remove_expired<B: StateBatch>(
     if Mutant::RemoveToldTwice.is_on() {
         updates.extend_from_within(..);
     }
-    record_change(batch, remove.store, stamp, updates, "")?;
+    record_change(batch, remove.store, context, updates, "")?;
     Ok(Outcome::Deleted { count, partial: false })
 }
 
@@ -240,7 +240,7 @@ pub(super) fn remove_expired<B: StateBatch>(
 pub(super) fn write_schema<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    stamp @ CommandContext { at, now, level, .. }: CommandContext<'_>,
+    context @ CommandContext { at, now, level, .. }: CommandContext<'_>,
     write: &WriteSchema,
 ) -> Result<Outcome, StoreError> {
     if let Some(refusal) = preconditions::schema(batch, write.store, write.replaces)? {
@@ -258,22 +258,22 @@ pub(super) fn write_schema<S: StateStore>(
         }
     }
     batch.put_schema(write.store, at, &write.text)?;
-    stamp.date_schema(batch, write.store)?;
-    batch.put_change(write.store, at, &stamp.schema_change(String::new()))?;
+    context.date_schema(batch, write.store)?;
+    batch.put_change(write.store, at, &context.schema_change(String::new()))?;
     Ok(Outcome::Done)
 }
 
 fn record_change<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     updates: Vec<TupleUpdate>,
     metadata_json: &str,
 ) -> Result<(), StoreError> {
     if updates.is_empty() {
         return Ok(());
     }
-    batch.put_change(store, stamp.at, &stamp.change(updates, metadata_json.to_owned()))
+    batch.put_change(store, context.at, &context.change(updates, metadata_json.to_owned()))
 }
 
 // How deletions are reported to watchers: from [`FeatureLevel::EXPIRATION`] on, with the qualifiers of the tuple.

@@ -438,7 +438,7 @@ const GRANT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a leader is asked again that granted nothing, or the one after it.
 const ASK_AGAIN_SOON: Duration = Duration::from_millis(20);
 /// The number of renewals that may wait: there are no more points.
-pub(super) const MOST_WAITING: usize = quorate_core::model::limits::POINTS;
+pub(super) const MAX_WAITING: usize = quorate_core::model::limits::POINTS;
 
 /// A renewal, and the channel for its answer.
 pub(super) type PendingRenewal = (Renewal, oneshot::Sender<RenewalResult>);

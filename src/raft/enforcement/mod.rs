@@ -66,7 +66,7 @@ impl EnforcementPoints {
     /// Starts the service for points, which runs until the last handle is dropped.
     pub(super) fn start(foundation: PointDependencies) -> Arc<Self> {
         let PointDependencies { raft, peers, leader, proposer, applied, table } = foundation;
-        let (renewals, waiting) = mpsc::channel(leases::MOST_WAITING);
+        let (renewals, waiting) = mpsc::channel(leases::MAX_WAITING);
         let points = Arc::new(Self {
             raft,
             peers,

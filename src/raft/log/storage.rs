@@ -511,9 +511,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
 // appended.
 
 /// The maximum number of kept entries.
-const MOST_ENTRIES: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 /// The maximum size of their records, in bytes.
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// The last entries of a log, without a gap up to its end; empty at first.
 #[derive(Default)]
@@ -530,7 +530,7 @@ impl EntryCache {
         }
         self.entries.push_back((entry, bytes));
         self.bytes += bytes;
-        while self.entries.len() > MOST_ENTRIES || self.bytes > MOST_BYTES {
+        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
             self.drop_first();
         }
     }
@@ -636,13 +636,13 @@ mod tests {
 
     #[test]
     fn it_keeps_no_more_than_it_may() {
-        let recent = of(0..2 * MOST_ENTRIES as u64);
-        assert_eq!((recent.entries.len(), recent.bytes), (MOST_ENTRIES, 10 * MOST_ENTRIES));
+        let recent = of(0..2 * MAX_ENTRIES as u64);
+        assert_eq!((recent.entries.len(), recent.bytes), (MAX_ENTRIES, 10 * MAX_ENTRIES));
         let mut recent = of(0..10);
-        recent.push(entry(10), MOST_BYTES);
+        recent.push(entry(10), MAX_BYTES);
         assert_eq!(indexes(&recent, 9, 20, 100), None);
         assert_eq!(indexes(&recent, 10, 20, 100), Some(vec![10]));
-        recent.push(entry(11), MOST_BYTES + 1);
+        recent.push(entry(11), MAX_BYTES + 1);
         assert_eq!((recent.entries.len(), recent.bytes), (0, 0), "one that is too large for it is on disk");
         assert_eq!(indexes(&recent, 11, 20, 100), None);
     }

@@ -217,7 +217,7 @@ async fn join(
         loop {
             let had = arrived(replica);
             let until = Instant::now() + JOIN_IDLE_TIMEOUT;
-            match raft::request_promotion(replica, peers, address.clone(), voter, until).await {
+            match quorate_raft::request_promotion(replica, peers, address.clone(), voter, until).await {
                 Ok(()) => break,
                 Err(_) if arrived(replica) != had => {}
                 Err(why) => return Err(why),

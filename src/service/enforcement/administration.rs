@@ -64,7 +64,7 @@ impl Services {
         if zookie.store != call.store {
             return Err(Error::new(ErrorCode::InvalidZookie, ELSEWHERE));
         }
-        match self.views()?.kinship(zookie)? {
+        match self.views()?.zookie_origin(zookie)? {
             ZookieOrigin::Shared => {}
             ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
             ZookieOrigin::Foreign => return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN)),
@@ -97,7 +97,7 @@ impl Services {
     /// The enforcement points of the store.
     pub async fn list_points(&self, call: Call) -> Result<PointList, Error> {
         // So that every point that was registered before the call is included.
-        let index = self.basis(call, Requirement::FullyConsistent).await?.view.revision();
+        let index = self.read_context(call, Requirement::FullyConsistent).await?.view.revision();
         let Some(points) = self.points() else {
             return Ok(PointList { points: Vec::new(), index, modes: Arc::default() });
         };
@@ -143,7 +143,7 @@ impl Services {
 
     /// Removes an enforcement point once it can no longer allow anything. A live one registers again.
     pub async fn remove_point(&self, call: Call, instance: u64) -> Result<(), Error> {
-        self.basis(call, Requirement::FullyConsistent).await?;
+        self.read_context(call, Requirement::FullyConsistent).await?;
         let points = self.points().filter(|points| points.table().of(call.store).any(|(known, _)| known == instance));
         let Some(points) = points else {
             let message =
@@ -162,17 +162,17 @@ impl Services {
         bounds: &PointLimits,
     ) -> Result<RelationshipDigest, Error> {
         bounds.check(&questions)?;
-        let basis = self.basis(call, Requirement::AtExactSnapshot(at)).await?;
-        let digest = move |waiter: &CancelToken| {
-            let relations = needed(&basis, &questions, false)?.relations;
+        let read_context = self.read_context(call, Requirement::AtExactSnapshot(at)).await?;
+        let digest = move |cancel_token: &CancelToken| {
+            let relations = needed(&read_context, &questions, false)?.relations;
             let mut digest = RelationshipDigest::default();
             for (resource_type, relations) in by_type(&relations) {
                 let mut after = None;
                 loop {
-                    if !waiter.waits() {
+                    if !cancel_token.waits() {
                         return Err(Error::new(ErrorCode::DeadlineExceeded, "the scope could not be read in time"));
                     }
-                    let (rows, next) = page(basis.view.as_ref(), &resource_type, &relations, after.as_ref())?;
+                    let (rows, next) = page(read_context.view.as_ref(), &resource_type, &relations, after.as_ref())?;
                     rows.iter().for_each(|row| digest.add(&row.tuple));
                     after = next;
                     if after.is_none() {

@@ -60,11 +60,11 @@ impl Services {
         let held = self.held(call, &follow).await?;
         let questions = follow.questions.clone();
         let continues = held.is_some();
-        let basis = match held {
-            Some(basis) => basis,
-            None => self.basis(call, Requirement::FullyConsistent).await?,
+        let read_context = match held {
+            Some(read_context) => read_context,
+            None => self.read_context(call, Requirement::FullyConsistent).await?,
         };
-        let begun = basis.clone();
+        let begun = read_context.clone();
         // The questions of a point that continues were valid when it began.
         let first = self.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
         let RelationScope { relations, judges, schema } = first;
@@ -72,7 +72,7 @@ impl Services {
         let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
         let wanted = watch::Sender::new(Revision::ZERO);
         let connected = watch::Sender::new(None);
-        let at = basis.view.revision();
+        let at = read_context.view.revision();
         let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
         let mut follower = PointFeed {
             services: Arc::clone(self),
@@ -101,7 +101,7 @@ impl Services {
             let ended = {
                 let told = async {
                     outlet.room().await?.send(following);
-                    follower.run(&outlet, basis, schema, continues).await
+                    follower.run(&outlet, read_context, schema, continues).await
                 };
                 // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
                 // other way round.
@@ -127,9 +127,9 @@ impl Services {
         if held.lineage != self.lineage()? || held.index < self.views()?.suspensions().complete_from {
             return Ok(None);
         }
-        let exact = self.basis(call, Requirement::AtExactSnapshot(held.index)).await;
-        let basis = match exact {
-            Ok(basis) => basis,
+        let exact = self.read_context(call, Requirement::AtExactSnapshot(held.index)).await;
+        let read_context = match exact {
+            Ok(read_context) => read_context,
             Err(error) if [ErrorCode::RevisionExpired, ErrorCode::ZookieFromFuture].contains(&error.code) => {
                 return Ok(None);
             }
@@ -138,7 +138,7 @@ impl Services {
         let source = self.changes()?;
         let store = call.store;
         match self.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
-            Ok(_) => Ok(Some(basis)),
+            Ok(_) => Ok(Some(read_context)),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
             Err(error) => Err(error),
         }
@@ -183,16 +183,16 @@ impl PointFeed {
     async fn run(
         &mut self,
         events: &Events,
-        basis: ReadContext,
+        read_context: ReadContext,
         schema: FollowedSchema,
         continues: bool,
     ) -> Result<(), StreamError> {
         events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
         if !continues {
-            self.load(events, &basis, &self.held).await?;
+            self.load(events, &read_context, &self.held).await?;
         }
-        self.tell_suspended(events, &basis).await?;
-        drop(basis);
+        self.tell_suspended(events, &read_context).await?;
+        drop(read_context);
         self.tell_settings(events).await?;
         events.room().await?.send(PointEvent::Loaded { index: self.at, time: self.views.now() });
         let mut said = Revision::ZERO;
@@ -305,11 +305,11 @@ impl PointFeed {
         Ok(())
     }
 
-    /// Sends all who are suspended in the state of `basis`.
-    async fn tell_suspended(&self, events: &Events, basis: &ReadContext) -> Result<(), StreamError> {
+    /// Sends all who are suspended in the state of `read_context`.
+    async fn tell_suspended(&self, events: &Events, read_context: &ReadContext) -> Result<(), StreamError> {
         if self.knows_suspensions {
-            let at = basis.view.revision();
-            let suspended = basis.suspended.clone();
+            let at = read_context.view.revision();
+            let suspended = read_context.suspended.clone();
             for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
                 events.room().await?.send(PointEvent::Suspensions(page));
             }
@@ -394,12 +394,12 @@ impl PointFeed {
             return Ok(false);
         }
         self.concern(index);
-        let (basis, now) = self.needed_at(events, Requirement::AtLeastAsFresh(index)).await?;
+        let (read_context, now) = self.needed_at(events, Requirement::AtLeastAsFresh(index)).await?;
         events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
-        self.load(events, &basis, &now.relations).await?;
-        self.tell_suspended(events, &basis).await?;
+        self.load(events, &read_context, &now.relations).await?;
+        self.tell_suspended(events, &read_context).await?;
         (self.held, self.judges) = (now.relations, now.judges);
-        let loaded = basis.view.revision();
+        let loaded = read_context.view.revision();
         self.concern(loaded);
         self.tell_settings(events).await?;
         events.room().await?.send(PointEvent::Loaded { index: loaded, time: self.views.now() });
@@ -413,20 +413,25 @@ impl PointFeed {
         requirement: Requirement,
     ) -> Result<(ReadContext, RelationScope), StreamError> {
         let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
-        let basis = events.while_read(self.services.basis(call, requirement)).await?;
-        let begun = basis.clone();
+        let read_context = events.while_read(self.services.read_context(call, requirement)).await?;
+        let begun = read_context.clone();
         let questions = self.questions.clone();
         let now = self.step(events, move |_: &CancelToken| needed(&begun, &questions, false)).await?;
-        Ok((basis, now))
+        Ok((read_context, now))
     }
 
-    /// Sends all relationships of `relations` at the state of `basis`.
-    async fn load(&self, events: &Events, basis: &ReadContext, relations: &Relations) -> Result<(), StreamError> {
+    /// Sends all relationships of `relations` at the state of `read_context`.
+    async fn load(
+        &self,
+        events: &Events,
+        read_context: &ReadContext,
+        relations: &Relations,
+    ) -> Result<(), StreamError> {
         for (resource_type, relations) in by_type(relations) {
             let of_type = Arc::new((resource_type, relations));
             let mut after = None;
             loop {
-                let view = Arc::clone(&basis.view);
+                let view = Arc::clone(&read_context.view);
                 let of_type = Arc::clone(&of_type);
                 let read = move |_: &CancelToken| page(view.as_ref(), &of_type.0, &of_type.1, after.as_ref());
                 let (rows, next) = self.step(events, read).await?;

@@ -42,10 +42,10 @@ impl ActiveSchemas {
     }
 }
 
-/// What `questions` need at the state of `basis`. With `strict`, all of them must be valid there. Otherwise an invalid
+/// What `questions` need at the state of `read_context`. With `strict`, all of them must be valid there. Otherwise an invalid
 /// one needs nothing: a later schema may lack what an earlier one had.
-pub(super) fn needed(basis: &ReadContext, questions: &[Question], strict: bool) -> Result<RelationScope, Error> {
-    let in_force = basis.in_force()?;
+pub(super) fn needed(read_context: &ReadContext, questions: &[Question], strict: bool) -> Result<RelationScope, Error> {
+    let in_force = read_context.in_force()?;
     let mut judges = vec![Arc::clone(&in_force)];
     let mut relations = BTreeSet::new();
     let mut add = |schema: &Schema| -> Result<(), Error> {
@@ -54,15 +54,15 @@ pub(super) fn needed(basis: &ReadContext, questions: &[Question], strict: bool) 
     };
     add(in_force.schema())?;
     let mut rollout: Option<(Rollout, Arc<str>)> = None;
-    if let Some((found, version)) = basis.rollout() {
-        let ready = basis.ready(version)?;
+    if let Some((found, version)) = read_context.rollout() {
+        let ready = read_context.ready(version)?;
         add(ready.schema())?;
         rollout = Some((found, Arc::clone(&ready.text)));
         judges.push(ready);
     }
-    let stored = basis.view.metadata().schema()?;
+    let stored = read_context.view.metadata().schema()?;
     let schema = FollowedSchema {
-        index: basis.view.revision(),
+        index: read_context.view.revision(),
         written_at: in_force.revision.unwrap_or_default(),
         text: Arc::clone(&in_force.text),
         language: stored.map_or(Language::Spicedb, |stored| stored.language),

@@ -57,13 +57,14 @@ impl Services {
         let ReadLog { consistency, filter, cursor } = request;
         validation::check_filter_shape(&filter)?;
         let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
-        let (basis, place) = self.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
+        let (read_context, place) =
+            self.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
         let after = place.map(StreamPosition::tuple).transpose()?;
-        let read = move |waiter: &CancelToken| {
-            basis.schema()?.schema().check_filter(&filter)?;
-            let (found, more) = rows(&basis, &filter, after, PAGE_TUPLES, waiter)?;
-            let zookie = basis.zookie;
-            let metadata = basis.view.metadata();
+        let read = move |cancel_token: &CancelToken| {
+            read_context.schema()?.schema().check_filter(&filter)?;
+            let (found, more) = rows(&read_context, &filter, after, PAGE_TUPLES, cancel_token)?;
+            let zookie = read_context.zookie;
+            let metadata = read_context.view.metadata();
             let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
             let mut tuples = Vec::with_capacity(found.len());
             for TupleRow { tuple, written_at } in found {
@@ -76,7 +77,7 @@ impl Services {
                 tuples.push(LoggedTuple { tuple, written: Zookie { revision: written_at, ..zookie }, time, record });
             }
             let cursor = last.map(|last| Cursor::after(zookie, digest, last).encode());
-            Ok(TupleLog { tuples, cursor, zookie, raised: basis.raised.clone() })
+            Ok(TupleLog { tuples, cursor, zookie, raised: read_context.raised.clone() })
         };
         self.pool.evaluate(call.deadline, read).await
     }

@@ -25,7 +25,7 @@ impl Services {
         const NO_STATE: &str =
             "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
         let views = self.views()?;
-        let asked = consistency.requirement(|zookie| views.kinship(zookie))?;
+        let asked = consistency.requirement(|zookie| views.zookie_origin(zookie))?;
         let Some(time) = call.past.at else {
             let is_vague = call.past.is_declared && !matches!(asked, Requirement::AtExactSnapshot(_));
             return if is_vague { Err(Error::new(ErrorCode::InvalidArgument, NO_STATE)) } else { Ok(asked) };

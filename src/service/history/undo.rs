@@ -128,13 +128,13 @@ impl Services {
         let range = self.undo_range(call, &request)?;
         let from = range.position(request.cursor.as_deref())?;
         for _ in 0..ATTEMPTS {
-            let basis = self.basis(call, Requirement::FullyConsistent).await?;
-            if range.through > basis.zookie.revision {
+            let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+            if range.through > read_context.zookie.revision {
                 let message = format!("nothing was written: the cluster has not reached index {}", range.through);
                 return Err(Error::new(ErrorCode::ZookieFromFuture, message));
             }
             // As long as this view exists, history keeps what the relationships were before.
-            let Some(before) = self.back(call, &basis, range.since).await? else {
+            let Some(before) = self.back(call, &read_context, range.since).await? else {
                 const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
                                        the relationships from a backup, and write them again";
                 return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
@@ -165,7 +165,7 @@ impl Services {
         let views = self.views()?;
         let revision = |token: &str| {
             let zookie = Zookie::decode(token)?;
-            Consistency::AtExactSnapshot(token.to_owned()).requirement(|zookie| views.kinship(zookie))?;
+            Consistency::AtExactSnapshot(token.to_owned()).requirement(|zookie| views.zookie_origin(zookie))?;
             let is_own = zookie.store == call.store;
             if is_own { Ok(zookie.revision) } else { Err(Error::new(ErrorCode::InvalidZookie, OF_ANOTHER)) }
         };
@@ -183,7 +183,7 @@ impl Services {
 
 /// Decides what becomes of each relationship, on the latest state.
 struct UndoPlanner<'a> {
-    basis: &'a ReadContext,
+    read_context: &'a ReadContext,
     range: UndoRange,
     sources: Vec<(SourceName, SourceState)>,
     in_force: Arc<ReadySchema>,
@@ -191,16 +191,20 @@ struct UndoPlanner<'a> {
 }
 
 impl<'a> UndoPlanner<'a> {
-    fn new(basis: &'a ReadContext, range: UndoRange, sources: Vec<(SourceName, SourceState)>) -> Result<Self, Error> {
-        let rolled_out = basis.rollout().map(|(_, version)| basis.ready(version)).transpose()?;
-        Ok(Self { basis, range, sources, in_force: basis.in_force()?, rolled_out })
+    fn new(
+        read_context: &'a ReadContext,
+        range: UndoRange,
+        sources: Vec<(SourceName, SourceState)>,
+    ) -> Result<Self, Error> {
+        let rolled_out = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
+        Ok(Self { read_context, range, sources, in_force: read_context.in_force()?, rolled_out })
     }
 
     /// The part that begins at `from`, and its command if it changes anything.
     fn plan(&self, changes: &dyn ChangeSource, from: UndoPosition) -> Result<(UndoAnswer, Option<UndoTuples>), Error> {
         let range = self.range;
-        let store = self.basis.store;
-        let zookie = self.basis.zookie;
+        let store = self.read_context.store;
+        let zookie = self.read_context.zookie;
         let (at, change) = match range.next_write(changes, store, from.after)? {
             Ok(write) => write,
             Err(_) if range.operation.is_none() => return Err(no_write(range.through)),
@@ -230,7 +234,7 @@ impl<'a> UndoPlanner<'a> {
         let updates: Vec<TupleUpdate> = tuples.iter().filter_map(update_of).collect();
         let updates = attributes::marked(self.in_force.schema(), &updates);
         let undo = (!updates.is_empty()).then(|| {
-            let schema_revision = self.basis.judged_by(self.in_force.revision).unwrap_or_default();
+            let schema_revision = self.read_context.judged_by(self.in_force.revision).unwrap_or_default();
             let preconditions = Vec::new();
             let metadata_json = String::new();
             let write = quorate_raft::WriteTuples {
@@ -249,12 +253,12 @@ impl<'a> UndoPlanner<'a> {
     /// What becomes of a relationship that the write at `at` changed; `None` if a later write of the operation decides.
     fn decide(&self, at: Revision, written: &Tuple) -> Result<Option<(Tuple, UndoResult)>, Error> {
         let key = &written.key;
-        let view = &self.basis.view;
+        let view = &self.read_context.view;
         let (last, current) = view.metadata().last_change(key, view.revision())?.unwrap_or_default();
         if last != at && self.is_of_operation(last)? {
             return Ok(None);
         }
-        let counts = |it: &Qualifiers| !it.expired(self.basis.now);
+        let counts = |it: &Qualifiers| !it.expired(self.read_context.now);
         let current = current.filter(counts);
         let wanted = self.before(key, at)?.filter(counts);
         let tuple = wanted.clone().map_or_else(|| written.clone(), |qualifiers| Tuple { key: key.clone(), qualifiers });
@@ -288,7 +292,7 @@ impl<'a> UndoPlanner<'a> {
             ..TupleFilter::default()
         };
         let mut latest = at;
-        self.basis.view.tuples().scan(&filter, None, &mut |row| {
+        self.read_context.view.tuples().scan(&filter, None, &mut |row| {
             latest = latest.max(row.written_at);
             ControlFlow::Continue(())
         })?;
@@ -298,7 +302,7 @@ impl<'a> UndoPlanner<'a> {
     /// The qualifiers of `key` before the write at `at`, and before the writes of the operation right in front of it.
     fn before(&self, key: &TupleKey, mut at: Revision) -> Result<Option<Qualifiers>, Error> {
         loop {
-            match self.basis.view.metadata().last_change(key, previous(at))? {
+            match self.read_context.view.metadata().last_change(key, previous(at))? {
                 Some((earlier, _)) if self.is_of_operation(earlier)? => at = earlier,
                 found => return Ok(found.and_then(|(_, qualifiers)| qualifiers)),
             }
@@ -308,7 +312,12 @@ impl<'a> UndoPlanner<'a> {
     fn is_of_operation(&self, at: Revision) -> Result<bool, Error> {
         let UndoRange { since, through, operation } = self.range;
         let Some(operation) = operation.filter(|_| since < at && at <= through) else { return Ok(false) };
-        Ok(self.basis.view.metadata().write_record(at)?.is_some_and(|record| record.author.operation == operation))
+        Ok(self
+            .read_context
+            .view
+            .metadata()
+            .write_record(at)?
+            .is_some_and(|record| record.author.operation == operation))
     }
 
     fn owner(&self, TupleKey { resource, relation, .. }: &TupleKey) -> Option<&SourceName> {

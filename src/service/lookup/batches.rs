@@ -37,7 +37,7 @@ impl Services {
     pub(super) async fn stream_lookup<T, L, B, N>(
         &self,
         call: Call,
-        basis: ReadContext,
+        read_context: ReadContext,
         version: SchemaChoice,
         advice: &'static str,
         begin: B,
@@ -53,7 +53,7 @@ impl Services {
             + 'static,
     {
         let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.stream_terms(call, advice));
-        let begun = self.begin_at_once(call, &basis, version, &begin, next.clone());
+        let begun = self.begin_at_once(call, &read_context, version, &begin, next.clone());
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
                 let sent = send(&outlet, found).await;
@@ -63,11 +63,11 @@ impl Services {
                 };
                 // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
                 self.pool.run(call.deadline, || Ok(())).await?;
-                (self.progress(call, basis.view, ready)?, lookup, next)
+                (self.progress(call, read_context.view, ready)?, lookup, next)
             }
             None => {
                 let begin = move |ready: &ReadySchema| begin(ready, LookupBudget::default());
-                let (progress, lookup) = self.begin_lookup(call, basis, version, begin).await?;
+                let (progress, lookup) = self.begin_lookup(call, read_context, version, begin).await?;
                 (progress, lookup, next)
             }
         };
@@ -80,7 +80,7 @@ impl Services {
     fn begin_at_once<T, L, N>(
         &self,
         call: Call,
-        basis: &ReadContext,
+        read_context: &ReadContext,
         version: SchemaChoice,
         begin: impl Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError>,
         mut next: N,
@@ -91,12 +91,12 @@ impl Services {
         if !self.pool.has_time() || monotonic() >= call.deadline {
             return None;
         }
-        let ready = basis.ready_at_hand(version).filter(|ready| ready.text.len() <= AT_ONCE_SCHEMA_BYTES)?;
+        let ready = read_context.ready_at_hand(version).filter(|ready| ready.text.len() <= AT_ONCE_SCHEMA_BYTES)?;
         let turn = BatchContext { now: call.past.at.unwrap_or(self.views().ok()?.now()), ..BatchContext::default() };
         let bounds = LookupBudget { brief_until: Some(Instant::now() + AT_ONCE), ..LookupBudget::default() };
         let look_up = || {
             let lookup = begin(&ready, bounds)?;
-            next(lookup, &ready, &*basis.view.reader(StorageTier::Memory), &turn)
+            next(lookup, &ready, &*read_context.view.reader(StorageTier::Memory), &turn)
         };
         let batch = part_of_trace!("evaluate").in_scope(|| catch_unwind(AssertUnwindSafe(look_up))).ok()?.ok()?;
         let (found, left) = batch.unwrap_or_default();
@@ -107,13 +107,13 @@ impl Services {
     pub(crate) async fn begin_lookup<L: Send + 'static>(
         &self,
         call: Call,
-        basis: ReadContext,
+        read_context: ReadContext,
         version: SchemaChoice,
         begin: impl FnOnce(&ReadySchema) -> Result<L, LookupError> + Send + 'static,
     ) -> Result<(BatchRunner, L), Error> {
-        let view = Arc::clone(&basis.view);
+        let view = Arc::clone(&read_context.view);
         let begin = move || {
-            let ready = basis.ready(version)?;
+            let ready = read_context.ready(version)?;
             let lookup = begin(&ready)?;
             Ok((ready, lookup))
         };
@@ -173,8 +173,8 @@ impl BatchRunner {
             let ready = Arc::clone(&self.ready);
             let views = Arc::clone(&self.views);
             let at = self.at;
-            let work = move |waiter: &CancelToken| {
-                let turn = BatchContext { now: at.unwrap_or_else(|| views.now()), waiter: waiter.clone() };
+            let work = move |cancel_token: &CancelToken| {
+                let turn = BatchContext { now: at.unwrap_or_else(|| views.now()), cancel_token: cancel_token.clone() };
                 let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
                 Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)))))
             };

@@ -111,7 +111,7 @@ impl Openfga<'_> {
                 }
             };
         }
-        let basis = self.0.basis(call, state).await.map_err(expired)?;
+        let read_context = self.0.read_context(call, state).await.map_err(expired)?;
         let store = self.0.views()?.directory().store(call.store).map_err(Error::from)?;
         let log = Changelog {
             source: self.0.changes()?,
@@ -121,7 +121,7 @@ impl Openfga<'_> {
             begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
             created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
         };
-        let tell = move |waiter: &CancelToken| log.tell(from, &basis, waiter);
+        let tell = move |cancel_token: &CancelToken| log.tell(from, &read_context, cancel_token);
         let told = self.0.pool.evaluate(call.deadline, tell).await.map_err(expired)?;
         let (items, through, after) = told.map_err(|until| OpenfgaError::StartExpired { until })?;
         let next = Cursor { lineage, revision: through, digest, after };
@@ -159,13 +159,18 @@ fn expired(error: Error) -> OpenfgaError {
 
 impl Changelog {
     /// The changes after `from`, and the position to continue at.
-    fn tell(&self, from: ChangesStart, basis: &ReadContext, waiter: &CancelToken) -> Result<ChangesSince, Error> {
+    fn tell(
+        &self,
+        from: ChangesStart,
+        read_context: &ReadContext,
+        cancel_token: &CancelToken,
+    ) -> Result<ChangesSince, Error> {
         match from {
-            ChangesStart::State(after) => self.state(basis, Some(after), waiter).map(Ok),
-            ChangesStart::Changes(place) => self.read(place, None, waiter).map(Ok),
+            ChangesStart::State(after) => self.state(read_context, Some(after), cancel_token).map(Ok),
+            ChangesStart::Changes(place) => self.read(place, None, cancel_token).map(Ok),
             ChangesStart::Start(start) => {
                 for _ in 0..ATTEMPTS {
-                    match self.since(start, basis, waiter) {
+                    match self.since(start, read_context, cancel_token) {
                         Err(error) if error.code == ErrorCode::RevisionExpired => {}
                         told => return told,
                     }
@@ -179,30 +184,39 @@ impl Changelog {
     fn since(
         &self,
         start: Option<TimestampMs>,
-        basis: &ReadContext,
-        waiter: &CancelToken,
+        read_context: &ReadContext,
+        cancel_token: &CancelToken,
     ) -> Result<ChangesSince, Error> {
         if self.is_readable(self.begin) {
-            return self.read(ChangePosition { through: self.begin, told: 0 }, start, waiter).map(Ok);
+            return self.read(ChangePosition { through: self.begin, told: 0 }, start, cancel_token).map(Ok);
         }
-        let Some(since) = start else { return self.state(basis, None, waiter).map(Ok) };
+        let Some(since) = start else { return self.state(read_context, None, cancel_token).map(Ok) };
         // Searched first: what expires after that makes the read fail, or concerns nothing that it returns.
-        let oldest = self.oldest(basis.zookie.revision);
+        let oldest = self.oldest(read_context.zookie.revision);
         let until = self.source.expired_until(self.store)?;
-        if until >= since { Ok(Err(until)) } else { self.read(oldest, start, waiter).map(Ok) }
+        if until >= since { Ok(Err(until)) } else { self.read(oldest, start, cancel_token).map(Ok) }
     }
 
     /// The current relationships, as if they had just been written.
-    fn state(&self, basis: &ReadContext, after: Option<TupleKey>, waiter: &CancelToken) -> Result<ChangeBatch, Error> {
+    fn state(
+        &self,
+        read_context: &ReadContext,
+        after: Option<TupleKey>,
+        cancel_token: &CancelToken,
+    ) -> Result<ChangeBatch, Error> {
         let filter = TupleFilter { resource_type: self.object_type.clone(), ..TupleFilter::default() };
-        let (rows, more) = rows(basis, &filter, after, self.most, waiter)?;
+        let (rows, more) = rows(read_context, &filter, after, self.most, cancel_token)?;
         let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
         let written = |row: TupleRow| {
-            let at = write_time(basis, &row, self.created_at)?;
+            let at = write_time(read_context, &row, self.created_at)?;
             Ok::<_, Error>(Change { deleted: false, at, tuple: row.tuple })
         };
         let items = rows.into_iter().map(written).collect::<Result<_, _>>()?;
-        Ok((items, basis.zookie.revision, last.map_or(StreamPosition::Changes { told: 0 }, StreamPosition::Tuple)))
+        Ok((
+            items,
+            read_context.zookie.revision,
+            last.map_or(StreamPosition::Changes { told: 0 }, StreamPosition::Tuple),
+        ))
     }
 
     /// Whether the changes after `after` can be read.
@@ -226,12 +240,12 @@ impl Changelog {
         &self,
         mut place: ChangePosition,
         start: Option<TimestampMs>,
-        waiter: &CancelToken,
+        cancel_token: &CancelToken,
     ) -> Result<ChangeBatch, Error> {
         let batch = |items, ChangePosition { through, told }| (items, through, StreamPosition::Changes { told });
         let mut items = Vec::new();
         let mut time = self.created_at;
-        while waiter.waits() {
+        while cancel_token.waits() {
             let part = self.source.changes(self.store, place.through, AT_ONCE)?;
             for (at, (revision, record)) in part.records.iter().enumerate() {
                 let known = record.written_at();

@@ -32,8 +32,8 @@ impl Openfga<'_> {
         validation::question(settled.ready.schema(), &key)?;
         let settled = settled.with(contextual)?;
         let item = item(CheckQuery { key, contextual: Vec::new(), context });
-        let ModelContext { basis, model, .. } = settled;
-        let answer = self.0.check_from(call, basis, item.clone(), Explain::No).await?;
+        let ModelContext { read_context, model, .. } = settled;
+        let answer = self.0.check_from(call, read_context, item.clone(), Explain::No).await?;
         Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
     }
 
@@ -49,7 +49,8 @@ impl Openfga<'_> {
         let scope = AnswerTypes::Types(types.into_iter().collect());
         let settled = self.settle(call, &consistency, scope, model).await?;
         let rolled_out = self.rolled_out(call, settled.clone(), |_| true).await?;
-        let rollout = settled.basis.rollout().map(|(rollout, _)| rollout).filter(|_| rolled_out.by != settled.by);
+        let rollout =
+            settled.read_context.rollout().map(|(rollout, _)| rollout).filter(|_| rolled_out.by != settled.by);
         // Questions with the same contextual relationships and the same model share intermediate results.
         let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
         let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
@@ -93,16 +94,19 @@ impl Openfga<'_> {
         settled: ModelContext,
         items: Vec<CheckItem>,
     ) -> Vec<Result<bool, OpenfgaError>> {
-        let part = EvaluationContext(settled.basis.clone());
+        let part = EvaluationContext(settled.read_context.clone());
         let asked = items.clone();
-        let answers =
-            self.0.pool.evaluate(call.deadline, move |waiter: &CancelToken| part.answers(&asked, None, waiter)).await;
+        let answers = self
+            .0
+            .pool
+            .evaluate(call.deadline, move |cancel_token: &CancelToken| part.answers(&asked, None, cancel_token))
+            .await;
         let answers = match answers {
             Ok(answers) => answers,
             Err(error) => return vec![Err(OpenfgaError::from(error)); items.len()],
         };
         METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-        self.0.note_paths(call, &settled.basis, decision_log::note_all(&items, &answers)).await;
+        self.0.note_paths(call, &settled.read_context, decision_log::note_all(&items, &answers)).await;
         let judge = |(item, answer): (&CheckItem, Result<ItemAnswer, Error>)| decided(item, answer?.decision);
         items.iter().zip(answers).map(judge).collect()
     }

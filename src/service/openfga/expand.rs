@@ -63,10 +63,11 @@ impl Openfga<'_> {
         let fits = validation::object(settled.ready.schema(), &object, &relation);
         fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
         let settled = settled.with(contextual)?;
-        let basis = settled.basis.clone();
+        let read_context = settled.read_context.clone();
         let ready = settled.ready.clone();
-        let grow =
-            move |_: &CancelToken| TreeBuilder { schema: ready.schema(), basis: &basis, at: (object, relation) }.tree();
+        let grow = move |_: &CancelToken| {
+            TreeBuilder { schema: ready.schema(), read_context: &read_context, at: (object, relation) }.tree()
+        };
         let tree = self.0.pool.evaluate(call.deadline, grow).await?;
         Ok(settled.judged(tree))
     }
@@ -74,7 +75,7 @@ impl Openfga<'_> {
 
 struct TreeBuilder<'a> {
     schema: &'a Schema,
-    basis: &'a ReadContext,
+    read_context: &'a ReadContext,
     at: (ObjectRef, RelationName),
 }
 
@@ -116,12 +117,12 @@ impl TreeBuilder<'_> {
         let allowed: &[TypeRestriction] = written.map(|relation| relation.allowed.as_slice()).unwrap_or_default();
         let mut users = BTreeSet::new();
         let mut failed = Ok(());
-        self.basis.view.tuples().subjects(object, relation, &mut |row| {
+        self.read_context.view.tuples().subjects(object, relation, &mut |row| {
             let covers = |it: &TypeRestriction| {
                 it.covers(row.subject_type, row.subject_id, row.subject_relation, row.qualifiers)
             };
             let counts = allowed.iter().any(covers) && !self.schema.is_void(row.qualifiers);
-            if counts && !row.qualifiers.expired(self.basis.now) {
+            if counts && !row.qualifiers.expired(self.read_context.now) {
                 let relation = row.subject_relation.unwrap_or_default();
                 match SubjectRef::kept(row.subject_type, row.subject_id, relation) {
                     Ok(user) => _ = users.insert(user),

@@ -35,12 +35,12 @@ impl Openfga<'_> {
         let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
         validation::user(schema, &question.subject).map_err(invalid)?;
         let settled = settled.with(terms.contextual)?;
-        let now = settled.basis.now;
-        let check_context = settled.basis.check_context(terms.context);
+        let now = settled.read_context.now;
+        let check_context = settled.read_context.check_context(terms.context);
         let begin = move |ready: &ReadySchema| {
             ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
         };
-        let (progress, lookup) = self.0.begin_lookup(call, settled.basis.clone(), settled.by, begin).await?;
+        let (progress, lookup) = self.0.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
         let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
         let next = |mut lookup: ResourceLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
             let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
@@ -76,11 +76,11 @@ impl Openfga<'_> {
             let is_itself = asked_for == (userset.object.object_type.clone(), userset.relation.clone());
             return Ok(settled.judged(is_itself.then_some(userset).into_iter().collect()));
         }
-        let check_context = settled.basis.check_context(terms.context);
+        let check_context = settled.read_context.check_context(terms.context);
         let begin = move |ready: &ReadySchema| {
             SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
         };
-        let (progress, lookup) = self.0.begin_lookup(call, settled.basis.clone(), settled.by, begin).await?;
+        let (progress, lookup) = self.0.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
         let (outlet, mut batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
         let next = |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
             let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };

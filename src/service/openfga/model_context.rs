@@ -16,7 +16,7 @@ use crate::{Call, Consistency};
 #[derive(Clone)]
 pub(super) struct ModelContext {
     /// Evaluated against schema version `by` only.
-    pub(super) basis: ReadContext,
+    pub(super) read_context: ReadContext,
     /// The model, or the candidate that replaces it for a part of the requests.
     pub(super) by: SchemaChoice,
     pub(super) ready: Arc<ReadySchema>,
@@ -37,19 +37,19 @@ impl ModelContext {
         with_decisions(|decisions| decisions.bring(&contextual));
         // Of several with the same key, the first counts in OpenFGA, but the last in an overlay.
         let contextual = contextual.into_iter().rev();
-        let view: Arc<dyn ReadView> = Arc::new(Overlay::new(Arc::clone(&self.basis.view), contextual));
-        let basis = self.basis.judged_by_alone(self.by, view);
-        Ok(Self { basis, ..self })
+        let view: Arc<dyn ReadView> = Arc::new(Overlay::new(Arc::clone(&self.read_context.view), contextual));
+        let read_context = self.read_context.judged_by_alone(self.by, view);
+        Ok(Self { read_context, ..self })
     }
 
     /// The revision by which apply knows the models that judged a write: since when they apply.
     pub(super) fn judged_by(&self) -> Revision {
-        self.basis.judged_by(Some(self.at)).unwrap_or(self.at)
+        self.read_context.judged_by(Some(self.at)).unwrap_or(self.at)
     }
 
     /// An answer on this basis.
     pub(super) fn judged<T>(&self, value: T) -> ModelAnswer<T> {
-        ModelAnswer { value, model: self.model, zookie: self.basis.zookie }
+        ModelAnswer { value, model: self.model, zookie: self.read_context.zookie }
     }
 }
 
@@ -62,10 +62,10 @@ impl Openfga<'_> {
         scope: AnswerTypes<'_>,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let basis = self.0.basis_about(call, consistency, scope).await?;
-        let basis = self.0.with_later_suspensions(call, basis).await?;
+        let read_context = self.0.read_context_about(call, consistency, scope).await?;
+        let read_context = self.0.with_later_suspensions(call, read_context).await?;
         let is_newest = matches!(consistency, Consistency::FullyConsistent | Consistency::AtExactSnapshot(_));
-        self.under_model(call, basis, is_newest, named).await
+        self.under_model(call, read_context, is_newest, named).await
     }
 
     /// The basis of a request that is about no objects.
@@ -75,22 +75,22 @@ impl Openfga<'_> {
         requirement: Requirement,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let basis = self.0.basis(call, requirement).await?;
-        self.under_model(call, basis, requirement == Requirement::FullyConsistent, named).await
+        let read_context = self.0.read_context(call, requirement).await?;
+        self.under_model(call, read_context, requirement == Requirement::FullyConsistent, named).await
     }
 
     async fn under_model(
         self,
         call: Call,
-        mut basis: ReadContext,
+        mut read_context: ReadContext,
         is_newest: bool,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let mut found = self.place(&basis, named)?;
+        let mut found = self.place(&read_context, named)?;
         if found.is_none() && !is_newest {
             // This node may lack the entry that wrote the model.
-            basis = self.0.basis(call, Requirement::FullyConsistent).await?;
-            found = self.place(&basis, named)?;
+            read_context = self.0.read_context(call, Requirement::FullyConsistent).await?;
+            found = self.place(&read_context, named)?;
         }
         let Some(at) = found else {
             return Err(match named {
@@ -98,13 +98,13 @@ impl Openfga<'_> {
                 None => OpenfgaError::NoModel(self.ulid(call.store)?),
             });
         };
-        let view = Arc::clone(&basis.view);
+        let view = Arc::clone(&read_context.view);
         let by = SchemaChoice::Model(at);
-        let basis = basis.judged_by_alone(by, view);
-        let ready = self.ready(call, &basis, by).await?;
+        let read_context = read_context.judged_by_alone(by, view);
+        let ready = self.ready(call, &read_context, by).await?;
         // A schema of another language does not count.
         let Some(model) = ready.model else { return Err(OpenfgaError::NoModel(self.ulid(call.store)?)) };
-        Ok(ModelContext { basis, by, ready, at, model, is_latest: named.is_none() })
+        Ok(ModelContext { read_context, by, ready, at, model, is_latest: named.is_none() })
     }
 
     /// The id by which clients know the store.
@@ -120,29 +120,34 @@ impl Openfga<'_> {
         settled: ModelContext,
         is_in: impl Fn(&Rollout) -> bool,
     ) -> Result<ModelContext, OpenfgaError> {
-        let rollout = settled.basis.rollout().filter(|(rollout, _)| settled.is_latest && is_in(rollout));
+        let rollout = settled.read_context.rollout().filter(|(rollout, _)| settled.is_latest && is_in(rollout));
         let Some((_, by)) = rollout else { return Ok(settled) };
-        let view = Arc::clone(&settled.basis.view);
-        let basis = settled.basis.judged_by_alone(by, view);
-        let ready = self.ready(call, &basis, by).await?;
-        Ok(ModelContext { basis, by, ready, ..settled })
+        let view = Arc::clone(&settled.read_context.view);
+        let read_context = settled.read_context.judged_by_alone(by, view);
+        let ready = self.ready(call, &read_context, by).await?;
+        Ok(ModelContext { read_context, by, ready, ..settled })
     }
 
-    async fn ready(self, call: Call, basis: &ReadContext, by: SchemaChoice) -> Result<Arc<ReadySchema>, OpenfgaError> {
-        if let Some(ready) = basis.ready_at_hand(by) {
+    async fn ready(
+        self,
+        call: Call,
+        read_context: &ReadContext,
+        by: SchemaChoice,
+    ) -> Result<Arc<ReadySchema>, OpenfgaError> {
+        if let Some(ready) = read_context.ready_at_hand(by) {
             return Ok(ready);
         }
-        let basis = basis.clone();
-        Ok(self.0.pool.run(call.deadline, move || basis.ready(by)).await?)
+        let read_context = read_context.clone();
+        Ok(self.0.pool.run(call.deadline, move || read_context.ready(by)).await?)
     }
 
     /// The entry that wrote the model, if the state has it.
-    fn place(self, basis: &ReadContext, named: Option<ModelUlid>) -> Result<Option<Revision>, OpenfgaError> {
+    fn place(self, read_context: &ReadContext, named: Option<ModelUlid>) -> Result<Option<Revision>, OpenfgaError> {
         let found = match named {
-            None => basis.view.metadata().schema_revision(),
-            Some(id) => match self.0.schemas.named_model(basis.store, id).and_then(|ready| ready.revision) {
-                Some(at) => Ok(Some(at).filter(|at| *at <= basis.view.revision())),
-                None => basis.view.metadata().models().find(id),
+            None => read_context.view.metadata().schema_revision(),
+            Some(id) => match self.0.schemas.named_model(read_context.store, id).and_then(|ready| ready.revision) {
+                Some(at) => Ok(Some(at).filter(|at| *at <= read_context.view.revision())),
+                None => read_context.view.metadata().models().find(id),
             },
         };
         Ok(found.map_err(Error::from)?)

@@ -77,7 +77,7 @@ impl Openfga<'_> {
 
     /// The model that the entry at `at` wrote.
     async fn brought_by(self, call: Call, at: Revision) -> Result<ModelUlid, OpenfgaError> {
-        let view = self.0.basis(call, Requirement::AtLeastAsFresh(at)).await?.view;
+        let view = self.0.read_context(call, Requirement::AtLeastAsFresh(at)).await?.view;
         let after = Revision::new(at.index().saturating_add(1));
         let found = self.0.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
         let missing = || Error::new(ErrorCode::Internal, format!("the model written at {at} is missing"));
@@ -88,7 +88,7 @@ impl Openfga<'_> {
     pub async fn read_model(self, call: Call, id: ModelUlid) -> Result<StoredModel, OpenfgaError> {
         // It never changes, so any state that has it will do.
         let settled = self.settle_at(call, Requirement::MinimizeLatency, Some(id)).await?;
-        let view = settled.basis.view;
+        let view = settled.read_context.view;
         let at = settled.at;
         let after = Revision::new(at.index().saturating_add(1));
         let found = self.0.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?)).await?;
@@ -102,7 +102,7 @@ impl Openfga<'_> {
         after: Option<ModelUlid>,
         most: usize,
     ) -> Result<ListPage<StoredModel>, OpenfgaError> {
-        let view = self.0.basis(call, Requirement::FullyConsistent).await?.view;
+        let view = self.0.read_context(call, Requirement::FullyConsistent).await?.view;
         let list = move || {
             let mut before = match after {
                 None => Revision::new(u64::MAX),
@@ -164,7 +164,7 @@ impl Openfga<'_> {
     /// The assertions of a model; empty if there are none.
     pub async fn read_assertions(self, call: Call, model: ModelUlid) -> Result<Vec<u8>, OpenfgaError> {
         let settled = self.settle_at(call, Requirement::FullyConsistent, Some(model)).await?;
-        let view = settled.basis.view;
+        let view = settled.read_context.view;
         Ok(self.0.pool.run(call.deadline, move || Ok(view.metadata().models().assertions(model)?)).await?)
     }
 }

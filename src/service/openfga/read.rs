@@ -35,30 +35,30 @@ impl Openfga<'_> {
     pub async fn read(self, call: Call, read: Read) -> Result<Page<(Tuple, TimestampMs)>, OpenfgaError> {
         let Read { consistency, filter, cursor, most } = read;
         let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) });
-        let (basis, after) = match cursor.as_str() {
+        let (read_context, after) = match cursor.as_str() {
             "" => {
                 let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
-                (self.0.basis_about(call, &consistency, scope).await?, None)
+                (self.0.read_context_about(call, &consistency, scope).await?, None)
             }
             token => {
                 let cursor = Cursor::decode(token)?;
                 cursor.belongs(self.0.lineage()?, digest)?;
-                let basis = self.0.basis(call, Requirement::AtExactSnapshot(cursor.revision)).await;
-                let basis = match basis {
+                let read_context = self.0.read_context(call, Requirement::AtExactSnapshot(cursor.revision)).await;
+                let read_context = match read_context {
                     Err(error) if error.code == ErrorCode::RevisionExpired => {
-                        self.0.basis(call, Requirement::FullyConsistent).await?
+                        self.0.read_context(call, Requirement::FullyConsistent).await?
                     }
-                    basis => basis?,
+                    read_context => read_context?,
                 };
-                (basis, Some(cursor.after.tuple()?))
+                (read_context, Some(cursor.after.tuple()?))
             }
         };
-        let zookie = basis.zookie;
+        let zookie = read_context.zookie;
         let created_at = self.created_at(call.store)?;
-        let look = move |waiter: &CancelToken| {
-            let (rows, more) = rows(&basis, &filter, after, most, waiter)?;
+        let look = move |cancel_token: &CancelToken| {
+            let (rows, more) = rows(&read_context, &filter, after, most, cancel_token)?;
             let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
-            let dated = |row: TupleRow| Ok::<_, Error>((write_time(&basis, &row, created_at)?, row.tuple));
+            let dated = |row: TupleRow| Ok::<_, Error>((write_time(&read_context, &row, created_at)?, row.tuple));
             let items = rows.into_iter().map(|row| dated(row).map(|(time, tuple)| (tuple, time)));
             Ok((items.collect::<Result<_, _>>()?, last))
         };
@@ -76,22 +76,26 @@ impl Openfga<'_> {
 
 /// When a relationship was written. Times that were forgotten before the cluster began to keep them are lost: they show
 /// as the time at which the store was created.
-pub(super) fn write_time(basis: &ReadContext, row: &TupleRow, created_at: TimestampMs) -> Result<TimestampMs, Error> {
-    Ok(basis.view.metadata().write_time(&row.tuple.key, row.written_at)?.unwrap_or(created_at))
+pub(super) fn write_time(
+    read_context: &ReadContext,
+    row: &TupleRow,
+    created_at: TimestampMs,
+) -> Result<TimestampMs, Error> {
+    Ok(read_context.view.metadata().write_time(&row.tuple.key, row.written_at)?.unwrap_or(created_at))
 }
 
 /// At most `most` rows after `after` that match and have not expired, and whether there are more.
 pub(crate) fn rows(
-    basis: &ReadContext,
+    read_context: &ReadContext,
     filter: &TupleFilter,
     mut after: Option<TupleKey>,
     most: usize,
-    waiter: &CancelToken,
+    cancel_token: &CancelToken,
 ) -> Result<(Vec<TupleRow>, bool), Error> {
     let mut rows: Vec<TupleRow> = Vec::new();
     loop {
-        let passed = basis.view.tuples().scan_some(filter, after.as_ref(), ROWS_AT_ONCE, &mut |row| {
-            if !row.tuple.qualifiers.expired(basis.now) {
+        let passed = read_context.view.tuples().scan_some(filter, after.as_ref(), ROWS_AT_ONCE, &mut |row| {
+            if !row.tuple.qualifiers.expired(read_context.now) {
                 rows.push(row);
             }
             if rows.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -101,7 +105,7 @@ pub(crate) fn rows(
             rows.truncate(most);
             return Ok((rows, more));
         }
-        if !waiter.waits() {
+        if !cancel_token.waits() {
             return Err(Error::new(
                 ErrorCode::DeadlineExceeded,
                 "the deadline passed during the read; narrow the filter",

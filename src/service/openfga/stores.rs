@@ -94,14 +94,14 @@ impl Openfga<'_> {
     pub async fn list_stores(self, call: Call, list: ListStores) -> Result<ListPage<Store>, OpenfgaError> {
         let views = Arc::clone(self.0.views()?);
         views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
-        let look = move |waiter: &CancelToken| {
+        let look = move |cancel_token: &CancelToken| {
             let ListStores { mut after, name, most } = list;
             let is_meant = |store: &StoreRecord| {
                 let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
                 store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
             };
             let mut items: Vec<Store> = Vec::new();
-            while waiter.waits() {
+            while cancel_token.waits() {
                 let part = views.directory().list_stores_by_id(after, AT_ONCE)?;
                 let is_last = part.len() < AT_ONCE;
                 after = part.last().map(|store| store.ulid);

@@ -44,14 +44,15 @@ impl Services {
         let (name, other) = self.other_schema(call, other).await?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
-        let basis = self.basis_of_question(call, consistency.into(), scope).await?;
-        let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: basis.zookie };
+        let read_context = self.read_context_of_question(call, consistency.into(), scope).await?;
+        let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: read_context.zookie };
         for (number, items) in items.chunks(AT_ONCE).enumerate() {
-            let basis = basis.clone();
+            let read_context = read_context.clone();
             let other = other.clone();
             let items = items.to_vec();
             let explained = EXPLAINED.saturating_sub(compared.differences.len());
-            let compare = move |waiter: &CancelToken| compare(basis, &other, &items, explained, waiter);
+            let compare =
+                move |cancel_token: &CancelToken| compare(read_context, &other, &items, explained, cancel_token);
             let (differences, unanswered) = self.pool.evaluate(call.deadline, compare).await?;
             let first = number * AT_ONCE;
             compared.differences.extend(differences.into_iter().map(|(at, difference)| (first + at, difference)));
@@ -63,14 +64,14 @@ impl Services {
 
 /// The differences, the first of them explained, and the number of checks that neither schema can answer.
 fn compare(
-    basis: ReadContext,
+    read_context: ReadContext,
     other: &ReadySchema,
     items: &[CheckItem],
     explained: usize,
-    waiter: &CancelToken,
+    cancel_token: &CancelToken,
 ) -> Result<(Vec<(usize, Difference)>, usize), Error> {
-    let part = EvaluationContext(basis);
-    let budget = Budget::on_behalf_of(waiter.clone());
+    let part = EvaluationContext(read_context);
+    let budget = Budget::on_behalf_of(cancel_token.clone());
     let current = part.ready(SchemaChoice::InForce)?;
     let other = &other.beside(&current);
     let answered = decide(&part, &current, items, &budget)?;

@@ -72,16 +72,16 @@ pub struct Difference {
 impl Difference {
     /// Answers `item` by both schemas, with explanations.
     pub(super) fn explain(
-        basis: &ReadContext,
+        read_context: &ReadContext,
         other: &ReadySchema,
         item: CheckItem,
         would: DecisionChange,
         budget: &Budget,
     ) -> Self {
-        let part = EvaluationContext(basis.clone());
+        let part = EvaluationContext(read_context.clone());
         let answered = part.ready(part.version(&item)).and_then(|ready| part.explained(&ready, &item, ROOM, budget));
         let tried = part.explained(other, &item, ROOM, budget);
-        Self { would, item, answered: slim(answered), tried: slim(tried), zookie: basis.zookie }
+        Self { would, item, answered: slim(answered), tried: slim(tried), zookie: read_context.zookie }
     }
 }
 

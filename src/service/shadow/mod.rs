@@ -76,7 +76,7 @@ pub struct ShadowReport {
 /// A check that will be tried once it is answered.
 pub(super) struct SampledCheck {
     stats: Arc<ShadowStats>,
-    basis: ReadContext,
+    read_context: ReadContext,
     item: CheckItem,
 }
 
@@ -140,7 +140,7 @@ impl Services {
 
     /// The running shadow, once everything acknowledged before is applied here.
     async fn running_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
-        self.basis(call, Requirement::FullyConsistent).await?;
+        self.read_context(call, Requirement::FullyConsistent).await?;
         let running = self.views()?.shadow(call.store);
         Ok(running.map(|shadow| ShadowSchema {
             name: shadow.trial.name.clone(),
@@ -171,31 +171,36 @@ impl Services {
     }
 
     /// Picks a check that is about to be answered, if it is to be tried. Without a shadow, costs one read of memory.
-    pub(super) fn pick(&self, basis: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
+    pub(super) fn pick(&self, read_context: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
         let views = self.views().ok()?;
-        let shadow = views.shadow(basis.store)?;
-        let stats = self.shadows.stats(basis.store, &shadow, views);
-        stats.takes_next().then(|| SampledCheck { stats, basis: basis.clone(), item: item.clone() })
+        let shadow = views.shadow(read_context.store)?;
+        let stats = self.shadows.stats(read_context.store, &shadow, views);
+        stats.takes_next().then(|| SampledCheck { stats, read_context: read_context.clone(), item: item.clone() })
     }
 
     /// Tries a picked check, now that it is answered.
     pub(super) fn try_picked(&self, picked: Option<SampledCheck>, answer: &Decision) {
-        if let Some(SampledCheck { stats, basis, item }) = picked {
-            self.try_beside(ShadowJob { stats, basis, answered: vec![(item, answer.clone())] });
+        if let Some(SampledCheck { stats, read_context, item }) = picked {
+            self.try_beside(ShadowJob { stats, read_context, answered: vec![(item, answer.clone())] });
         }
     }
 
     /// Tries a part of many checks that were answered together.
-    pub(super) fn try_some(&self, basis: &ReadContext, items: &[CheckItem], answers: &[Result<ItemAnswer, Error>]) {
+    pub(super) fn try_some(
+        &self,
+        read_context: &ReadContext,
+        items: &[CheckItem],
+        answers: &[Result<ItemAnswer, Error>],
+    ) {
         let Ok(views) = self.views() else { return };
-        let Some(shadow) = views.shadow(basis.store) else { return };
-        let stats = self.shadows.stats(basis.store, &shadow, views);
+        let Some(shadow) = views.shadow(read_context.store) else { return };
+        let stats = self.shadows.stats(read_context.store, &shadow, views);
         let answered = items.iter().zip(answers);
         let answered = answered.filter_map(|(item, answer)| Some((item, &answer.as_ref().ok()?.decision)));
         let picked = answered.filter(|_| stats.takes_next());
         let answered: Vec<_> = picked.map(|(item, decision)| (item.clone(), decision.clone())).collect();
         if !answered.is_empty() {
-            self.try_beside(ShadowJob { stats, basis: basis.clone(), answered });
+            self.try_beside(ShadowJob { stats, read_context: read_context.clone(), answered });
         }
     }
 

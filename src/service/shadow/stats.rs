@@ -100,8 +100,8 @@ impl ShadowStats {
     }
 
     /// The schema that is tried, for relationships as the active one allows them.
-    pub(super) fn ready(&self, basis: &ReadContext) -> Result<Arc<ReadySchema>, Error> {
-        let current = basis.in_force()?;
+    pub(super) fn ready(&self, read_context: &ReadContext) -> Result<Arc<ReadySchema>, Error> {
+        let current = read_context.in_force()?;
         let mut ready = self.ready.lock();
         if let Some((beside, ready)) = &*ready
             && *beside == current.revision

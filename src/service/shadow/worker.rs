@@ -47,7 +47,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// Checks of one request with their answers, and what is needed to try them.
 pub(super) struct ShadowJob {
     pub(super) stats: Arc<ShadowStats>,
-    pub(super) basis: ReadContext,
+    pub(super) read_context: ReadContext,
     pub(super) answered: Vec<(CheckItem, Decision)>,
 }
 
@@ -185,12 +185,12 @@ impl WorkBudget {
     }
 }
 
-fn try_all(ShadowJob { stats, basis, answered }: ShadowJob, load: &Load, effort: &mut WorkBudget) {
-    let Ok(other) = stats.ready(&basis) else {
+fn try_all(ShadowJob { stats, read_context, answered }: ShadowJob, load: &Load, effort: &mut WorkBudget) {
+    let Ok(other) = stats.ready(&read_context) else {
         // Unexpected: the schema was valid when the shadow was started.
         return stats.drop_some(answered.len());
     };
-    let part = EvaluationContext(basis);
+    let part = EvaluationContext(read_context);
     for (item, answer) in answered {
         if load.is_over.load(Ordering::Relaxed) {
             return;

@@ -111,9 +111,9 @@ impl Services {
         if !changes.iter().any(brings) {
             return Ok((changes, None));
         }
-        let basis = self.basis(call, requirement).await?;
+        let read_context = self.read_context(call, requirement).await?;
         let judge = move || {
-            let judges = ActiveSchemas::of(&basis)?;
+            let judges = ActiveSchemas::of(&read_context)?;
             let judged = |mut change: RowChange| {
                 change.state = judges.judge(change.state);
                 change
@@ -179,10 +179,10 @@ pub(super) struct ActiveSchemas {
 
 impl ActiveSchemas {
     /// The schemas of a state. Reads storage and may compile.
-    pub(super) fn of(basis: &ReadContext) -> Result<Self, Error> {
-        let in_force = basis.in_force()?;
-        let revision = basis.judged_by(in_force.revision);
-        let next = basis.rollout().map(|(_, version)| basis.ready(version)).transpose()?;
+    pub(super) fn of(read_context: &ReadContext) -> Result<Self, Error> {
+        let in_force = read_context.in_force()?;
+        let revision = read_context.judged_by(in_force.revision);
+        let next = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
         Ok(Self { schemas: std::iter::once(in_force).chain(next).collect(), revision })
     }
 

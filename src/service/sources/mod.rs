@@ -87,10 +87,10 @@ impl Services {
         source: &SourceName,
     ) -> Result<SourceState, Error> {
         self.require_sources(call).await?;
-        self.basis(call, requirement).await?;
+        self.read_context(call, requirement).await?;
         let views = Arc::clone(self.views()?);
         let name = source.clone();
-        let find = move || Ok(raft::find_source(views.ledger(), call.store, &name)?);
+        let find = move || Ok(quorate_raft::find_source(views.ledger(), call.store, &name)?);
         self.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
     }
 
@@ -126,7 +126,7 @@ impl Services {
     /// The sources of the store, or one of them.
     pub async fn list_sources(&self, call: Call, only: Option<SourceName>) -> Result<Vec<ListedSource>, Error> {
         self.require_sources(call).await?;
-        self.basis(call, Requirement::FullyConsistent).await?;
+        self.read_context(call, Requirement::FullyConsistent).await?;
         let views = Arc::clone(self.views()?);
         let list = move || Ok(quorate_raft::sources(views.ledger(), call.store)?);
         let mut found = self.pool.run(call.deadline, list).await?;

@@ -312,7 +312,7 @@ impl Services {
         if unsettled(state).next().is_none() {
             return Ok((looked, true));
         }
-        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
         let state = state.clone();
         let look = move || {
             let from = (looked.relation, looked.after.take());
@@ -334,7 +334,7 @@ impl Services {
     }
 
     async fn find_unsent(&self, call: Call, state: &SourceState, next: SweepPosition) -> Result<SweepBatch, Error> {
-        let view = self.basis(call, Requirement::FullyConsistent).await?.view;
+        let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
         let views = Arc::clone(self.views()?);
         let state = state.clone();
         let find = move || {
@@ -342,7 +342,7 @@ impl Services {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
                     let place = (views.ledger(), call.store, state.number);
                     let after = after.as_ref().map(RowName::as_str);
-                    let (rows, last) = raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
                     return Ok((
                         rows,

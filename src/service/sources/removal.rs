@@ -64,7 +64,7 @@ impl Services {
             let place = (views.ledger(), call.store, number);
             let mut rows: Vec<RowName> = Vec::new();
             let mut relationships: usize = 0;
-            raft::rows(place, None, &mut |name, row| {
+            quorate_raft::rows(place, None, &mut |name, row| {
                 relationships += row.state.given().len();
                 rows.push(name);
                 let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;

@@ -70,8 +70,8 @@ impl Services {
         source: &SourceName,
         judged_by: Option<Revision>,
     ) -> Result<Option<SourceCounts>, Error> {
-        let basis = self.basis(call, Requirement::MinimizeLatency).await?;
-        let current = self.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&basis)?.revision)).await?;
+        let read_context = self.read_context(call, Requirement::MinimizeLatency).await?;
+        let current = self.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&read_context)?.revision)).await?;
         if current == judged_by {
             return Ok(None);
         }
@@ -96,11 +96,11 @@ impl Services {
         state: &SourceState,
         within: impl Fn(&RowName) -> bool + Send + 'static,
     ) -> Result<RetryBatch, Error> {
-        let basis = self.basis(call, Requirement::FullyConsistent).await?;
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
         let views = Arc::clone(self.views()?);
         let number = state.number;
         let look = move || {
-            let judges = ActiveSchemas::of(&basis)?;
+            let judges = ActiveSchemas::of(&read_context)?;
             let mut tried = RetryBatch { revision: judges.revision, all: true, ..RetryBatch::default() };
             let ledger = views.ledger();
             let most = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);

@@ -87,7 +87,7 @@ fn begin(request: &ReadRows) -> Option<String> {
 fn all(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let mut found = Vec::new();
     let mut more = false;
-    raft::rows(place, begin(request).as_deref(), &mut |name, row| {
+    quorate_raft::rows(place, begin(request).as_deref(), &mut |name, row| {
         if request.table.as_ref().is_some_and(|table| name.table() != table) {
             return ControlFlow::Break(());
         }

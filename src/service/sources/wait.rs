@@ -27,7 +27,7 @@ impl Services {
         let changes = self.changes()?;
         let mut requirement = Requirement::MinimizeLatency;
         loop {
-            let applied = self.basis(call, requirement).await?.zookie.revision;
+            let applied = self.read_context(call, requirement).await?.zookie.revision;
             let lacks = match self.find_source(call, requirement, &source).await {
                 Ok(state) => match lacks(&state, version, position_only) {
                     None => return self.has_all(call, &state).await,
@@ -54,7 +54,7 @@ impl Services {
     async fn has_all(&self, call: Call, state: &SourceState) -> Result<Zookie, Error> {
         if state.round > 1 {
             // Rows may have been removed after the position was stored, and no record says when.
-            let newest = self.basis(call, Requirement::FullyConsistent).await?;
+            let newest = self.read_context(call, Requirement::FullyConsistent).await?;
             return Ok(newest.zookie);
         }
         self.zookie(call.store, state.complete_to.1)

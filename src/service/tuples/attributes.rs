@@ -145,7 +145,7 @@ mod tests {
     }
 
     async fn stored(services: &Services) -> Vec<String> {
-        let view = services.basis(call(), Requirement::FullyConsistent).await.expect("there").view;
+        let view = services.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
         let mut all = Vec::new();
         let read = view.tuples().scan(&TupleFilter::default(), None, &mut |row| {
             all.push(row.tuple.key.to_string());
@@ -219,9 +219,9 @@ mod tests {
     #[tokio::test]
     async fn no_value_comes_with_a_question() {
         let (_, services) = start().await;
-        let basis = services.basis(call(), Requirement::FullyConsistent).await.expect("there");
+        let read_context = services.read_context(call(), Requirement::FullyConsistent).await.expect("there");
         let sent = [update(UpdateKind::Touch, "doc:a#level@int:9").tuple];
-        let Err(error) = services.with_contextual(call(), basis, &sent).await else { panic!("it was taken") };
+        let Err(error) = services.with_contextual(call(), read_context, &sent).await else { panic!("it was taken") };
         assert!(error.message.contains("`context.level`"), "{error}");
     }
 

@@ -156,12 +156,12 @@ impl Services {
         let mut refused = Ok(());
         // This node may lag: only the latest schema refuses for good.
         for requirement in [Requirement::MinimizeLatency, Requirement::FullyConsistent] {
-            let basis = self.basis(call, requirement).await?;
+            let read_context = self.read_context(call, requirement).await?;
             let shared = Arc::clone(&shared);
             refused = self
                 .pool
                 .run(call.deadline, move || {
-                    let ready = basis.schema()?;
+                    let ready = read_context.schema()?;
                     let (filter, preconditions) = shared.as_ref();
                     let names = ready.schema().check_filter(filter);
                     Ok(names.and_then(|()| validation::check_precondition_names(ready.schema(), preconditions)))

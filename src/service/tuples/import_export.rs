@@ -177,8 +177,8 @@ impl Services {
         let digest = Digest::of(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
         let cursor = request.cursor.as_deref();
         let scope = request.filter.as_ref().map_or(AnswerTypes::Everything, scope);
-        let (basis, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
-        let ReadContext { view, zookie, raised, .. } = basis;
+        let (read_context, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
+        let ReadContext { view, zookie, raised, .. } = read_context;
         let after = place.map(StreamPosition::tuple).transpose()?;
         let page_tuples = if request.page_tuples == 0 { limits::EXPORT_PAGE } else { request.page_tuples };
         let shape = move |tuples: Vec<Tuple>| {

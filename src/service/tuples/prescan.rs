@@ -73,7 +73,7 @@ impl Services {
         if none_is_wide || self.views()?.level() < FeatureLevel::JUDGED_CHANGES {
             return Ok(None);
         }
-        let view = self.basis(call, requirement).await?.view;
+        let view = self.read_context(call, requirement).await?.view;
         // What has expired by this time has also expired for apply.
         let now = self.views()?.log_time();
         let near_rows = self.near_rows;

@@ -61,12 +61,12 @@ impl Services {
         let digest = Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
         let cursor = request.cursor.as_deref();
         let scope = scope(&request.filter);
-        let (basis, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
+        let (read_context, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
         let after = place.map(StreamPosition::tuple).transpose()?;
-        let named_in = basis.clone();
+        let named_in = read_context.clone();
         let filter = request.filter.clone();
         self.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
-        let ReadContext { view, zookie, raised, .. } = basis;
+        let ReadContext { view, zookie, raised, .. } = read_context;
 
         let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.stream_terms(call, pages::ADVICE));
         let limit = if request.limit == 0 { usize::MAX } else { request.limit };

@@ -61,8 +61,8 @@ impl Services {
         check_shape(&request)?;
         if request.updates.is_empty() && request.preconditions.is_empty() && request.key.is_none() {
             // Nothing to write, to judge or to remember: the present state satisfies the request.
-            let basis = self.basis(call, Requirement::FullyConsistent).await?;
-            return Ok(WriteReceipt { zookie: basis.zookie, replayed: false });
+            let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+            return Ok(WriteReceipt { zookie: read_context.zookie, replayed: false });
         }
         self.propose_write(call, request).await
     }
@@ -140,13 +140,13 @@ impl Services {
         requirement: Requirement,
         request: &Arc<WriteTuples>,
     ) -> Result<Precheck<Judgement>, Error> {
-        let basis = self.basis(call, requirement).await?;
+        let read_context = self.read_context(call, requirement).await?;
         // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
         if request.updates.len() + request.preconditions.len() <= AT_ONCE
             && self.pool.has_time()
             && !Mutant::JudgedAtPropose.is_on()
-            && let Some(ready) = basis.in_force_alone()
-            && let Some(schema_revision) = basis.judged_by(ready.revision)
+            && let Some(ready) = read_context.in_force_alone()
+            && let Some(schema_revision) = read_context.judged_by(ready.revision)
             && !attributes::adds_to_sets(ready.schema(), &request.updates)
             && check_names(ready.schema(), request).is_ok()
         {
@@ -155,20 +155,22 @@ impl Services {
         let request = Arc::clone(request);
         self.pool
             .run(call.deadline, move || {
-                let ready = basis.in_force()?;
-                let Some(schema_revision) = basis.judged_by(ready.revision) else {
+                let ready = read_context.in_force()?;
+                let Some(schema_revision) = read_context.judged_by(ready.revision) else {
                     const MESSAGE: &str = "there is no schema yet; write one first";
                     return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
                 };
                 #[cfg(feature = "mutants")]
                 if Mutant::JudgedAtPropose.is_on()
-                    && let Err(refused) = validation::judge_preconditions(basis.view.as_ref(), &request.preconditions)
+                    && let Err(refused) =
+                        validation::judge_preconditions(read_context.view.as_ref(), &request.preconditions)
                 {
                     return Ok(Precheck::Refused(refused));
                 }
-                let others = others(&basis)?;
+                let others = others(&read_context)?;
                 let judged = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
-                let judged = judged.and(attributes::check_sets(ready.schema(), &request.updates, basis.view.as_ref())?);
+                let judged =
+                    judged.and(attributes::check_sets(ready.schema(), &request.updates, read_context.view.as_ref())?);
                 Ok(judged.map(|()| Judgement { schema_revision, ready }).into())
             })
             .await
@@ -177,13 +179,13 @@ impl Services {
 
 /// The schemas that judge a write beside the active one: the version that is being rolled out, since all
 /// relationships must be valid under it whenever it comes into force, and the version that the request names.
-fn others(basis: &ReadContext) -> Result<Vec<(String, Arc<ReadySchema>)>, Error> {
+fn others(read_context: &ReadContext) -> Result<Vec<(String, Arc<ReadySchema>)>, Error> {
     let mut others = Vec::new();
-    if let Some((rollout, version)) = basis.rollout() {
-        others.push((format!("version {}, which is being rolled out,", rollout.version), basis.ready(version)?));
+    if let Some((rollout, version)) = read_context.rollout() {
+        others.push((format!("version {}, which is being rolled out,", rollout.version), read_context.ready(version)?));
     }
-    if let Some(pinned) = basis.pinned() {
-        others.push(("the version that the request names".to_owned(), basis.ready(pinned)?));
+    if let Some(pinned) = read_context.pinned() {
+        others.push(("the version that the request names".to_owned(), read_context.ready(pinned)?));
     }
     Ok(others)
 }

@@ -19,7 +19,7 @@ pub(super) struct SandboxData<'a> {
     pub(super) plan: &'a Plan,
     pub(super) tuples: &'a GraphView,
     pub(super) now: TimestampMs,
-    pub(super) waiter: CancelToken,
+    pub(super) cancel_token: CancelToken,
 }
 
 impl SandboxData<'_> {
@@ -29,7 +29,7 @@ impl SandboxData<'_> {
         let CheckItem { resource, permission, subject, context: _ } = item;
         let plan = self.plan;
         let tuples = self.tuples;
-        let budget = Budget::on_behalf_of(self.waiter.clone());
+        let budget = Budget::on_behalf_of(self.cancel_token.clone());
         Ok(engine::check(plan, tuples, resource, permission, subject, &check_context, &budget)?.decision)
     }
 
@@ -69,7 +69,7 @@ impl SandboxData<'_> {
     }
 
     fn turn(&self) -> BatchContext {
-        BatchContext { now: self.now, waiter: self.waiter.clone() }
+        BatchContext { now: self.now, cancel_token: self.cancel_token.clone() }
     }
 
     /// Checks without a context.

@@ -151,8 +151,8 @@ impl<'a> Sandbox<'a> {
 
     fn ask<T>(&self, ask: impl FnOnce(&SandboxData<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let now = self.environment.now;
-        let waiter = self.environment.question();
-        ask(&SandboxData { plan: &self.plan, tuples: &self.view, now, waiter }).map_err(|error| {
+        let cancel_token = self.environment.question();
+        ask(&SandboxData { plan: &self.plan, tuples: &self.view, now, cancel_token }).map_err(|error| {
             if error.code == ErrorCode::DeadlineExceeded {
                 Error::new(error.code, format!("no answer within {QUESTION_TIMEOUT:?}"))
             } else {

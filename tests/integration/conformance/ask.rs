@@ -16,7 +16,7 @@ use crate::harness::wire::authzed::{
 use crate::harness::{Client, at_least, check_item};
 
 /// More pages, or more trees, than any case has; then something does not come to an end.
-const MOST_STEPS: usize = 10_000;
+const MAX_STEPS: usize = 10_000;
 
 /// A way to ask.
 #[derive(Debug, Clone, Copy)]
@@ -171,7 +171,7 @@ impl Asker {
     async fn forest(&self, resource: ObjectReference, permission: String) -> Result<Forest, String> {
         let mut forest = Forest::new();
         let mut waiting = vec![(resource, permission)];
-        for _ in 0..MOST_STEPS {
+        for _ in 0..MAX_STEPS {
             let Some((object, relation)) = waiting.pop() else { return Ok(forest) };
             let name = userset_text(&object, &relation);
             if let std::collections::btree_map::Entry::Vacant(vacant) = forest.entry(name) {
@@ -202,7 +202,7 @@ impl Asker {
             ..Default::default()
         };
         let mut found = BTreeMap::new();
-        for _ in 0..MOST_STEPS {
+        for _ in 0..MAX_STEPS {
             let answer = self.client.permissions.clone().lookup_resources(request.clone()).await;
             let mut stream = answer.map_err(|s| told(&s))?.into_inner();
             let mut count = 0;

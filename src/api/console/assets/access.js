@@ -10,7 +10,7 @@ import { nothing, paged } from "./pager.js";
 import { proofTree, suspension } from "./proof.js";
 
 /** Subjects come without a cursor, so there are no pages of them. */
-const MOST_SUBJECTS = 1000;
+const MAX_SUBJECTS = 1000;
 const SHOWN_EXCEPTIONS = 100;
 const CONDITIONAL = "LOOKUP_PERMISSIONSHIP_CONDITIONAL_PERMISSION";
 
@@ -69,16 +69,16 @@ async function subjects(values, { signal, types }) {
   if (!wanted) throw new Error("Enter the type of the subjects, such as user or group#member.");
   const [type, relation = ""] = wanted.split("#");
   const request = { resource: objectOf(resource, "resource"), permission, subjectObjectType: type, optionalSubjectRelation: relation, ...contextOf(context) };
-  const found = await askAt(values, "/v1/permissions/subjects", request, { signal, most: MOST_SUBJECTS + 1 });
+  const found = await askAt(values, "/v1/permissions/subjects", request, { signal, most: MAX_SUBJECTS + 1 });
   if (found.length === 0) return nothing(`No ${wanted} has ${permission} on ${resource}.`);
   const when = whenOf(values);
-  const rows = found.slice(0, MOST_SUBJECTS).map(({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
+  const rows = found.slice(0, MAX_SUBJECTS).map(({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
     const subject = `${type}:${it.subjectObjectId}${relation && `#${relation}`}`;
     const everybody = it.subjectObjectId === "*" && h("span", { class: "tag open" }, excluded.length > 0 ? `everybody except ${count(excluded.length)}` : "everybody");
     const question = { resource, permission, subject, context, ...when };
     return row(subject, question, lookedUpAt, signal, [everybody, condition(it)], excluded.length > 0 && exceptions(type, excluded, when));
   });
-  const isCut = found.length > MOST_SUBJECTS;
+  const isCut = found.length > MAX_SUBJECTS;
   const rest = isCut && h("span", { class: "quiet" }, "There are more: ", h("code", {}, "quorate permission lookup-subjects"), " lists all.");
   const size = h("span", { role: "status" }, isCut ? `The first ${count(rows.length)} ` : `${count(rows.length)} in all `, stateText(found[0].lookedUpAt));
   return h("div", { class: "list" }, h("header", {}, size, rest), rows);

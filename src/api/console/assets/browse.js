@@ -12,7 +12,7 @@ const READABLE = 0.8;
 /** A schema with more types opens at one of them. */
 export const FEW_TYPES = 12;
 /** The most types that are drawn because they lead to the chosen one. */
-const MOST_USERS = 6;
+const MAX_USERS = 6;
 
 const boxOf = (graph, end) => graph.rows.get(end)?.box ?? end;
 
@@ -37,7 +37,7 @@ function around(graph, targets, id, steps) {
   let inner = new Set([id]);
   for (let step = 1; step < steps; step++) inner = further(inner);
   const reached = further(inner);
-  const users = usersOf(targets, id).slice(0, MOST_USERS);
+  const users = usersOf(targets, id).slice(0, MAX_USERS);
   const edges = graph.edges.filter(({ from, to }) => inner.has(boxOf(graph, from)) || (users.includes(boxOf(graph, from)) && boxOf(graph, to) === id));
   const touched = new Set(edges.flatMap(({ from, to }) => [from, to]));
   const near = graph.boxes.filter((box) => reached.has(box.id) || users.includes(box.id));

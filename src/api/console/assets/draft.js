@@ -7,8 +7,8 @@ import { keyring } from "./api.js";
 
 const KEPT = "quorate-playground";
 /** What a node takes in one call. */
-export const MOST_BYTES = 1 << 20;
-export const MOST_FILES = 100;
+export const MAX_BYTES = 1 << 20;
+export const MAX_FILES = 100;
 
 export const PARTS = ["schema", "relationships", "assertions"];
 
@@ -130,7 +130,7 @@ function read(json) {
   };
   const draft = blank(found.openfga === true);
   for (const field of ["name", "schemaFile", ...PARTS]) draft[field] = text(found[field]);
-  draft.files = found.files.slice(0, MOST_FILES).map((file) => ({ name: text(file.name), text: text(file.text) }));
+  draft.files = found.files.slice(0, MAX_FILES).map((file) => ({ name: text(file.name), text: text(file.text) }));
   return draft;
 }
 
@@ -149,7 +149,7 @@ export async function unpack(text) {
   let json = "";
   for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
     json += piece.value;
-    if (json.length > 2 * MOST_BYTES) throw new RangeError("too long");
+    if (json.length > 2 * MAX_BYTES) throw new RangeError("too long");
   }
   return read(json);
 }
@@ -173,7 +173,7 @@ export const forgetDraft = () => sessionStorage.removeItem(KEPT);
 
 /** A file that the user chose, as `{ name, text }`. Throws an error for people if it is not text, or too long. */
 export async function load(file) {
-  if (file.size > 2 * MOST_BYTES) throw new Error(`${file.name} is longer than the 1 MiB that a node takes: run quorate validate on it.`);
+  if (file.size > 2 * MAX_BYTES) throw new Error(`${file.name} is longer than the 1 MiB that a node takes: run quorate validate on it.`);
   const bytes = new Uint8Array(await file.arrayBuffer());
   const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2)] ?? "utf-8";
   try {

@@ -3,7 +3,7 @@
 
 const SWEEPS = 10;
 const LANE = 14;
-const MOST_LANES = 2000;
+const MAX_LANES = 2000;
 
 /** The edges without those that close a circle, met first in the order of the boxes. */
 function withoutCircles(names, edges) {
@@ -73,7 +73,7 @@ function cellsOf(boxes, rank, edges) {
   const lanes = new Map();
   const length = ([from, to]) => rank.get(to) - rank.get(from) - 1;
   // With too many lanes, the picture would be slow and unreadable.
-  const isCrowded = edges.reduce((sum, edge) => sum + length(edge), 0) > MOST_LANES;
+  const isCrowded = edges.reduce((sum, edge) => sum + length(edge), 0) > MAX_LANES;
   for (const [from, to] of edges) {
     let last = cells.get(from);
     const end = cells.get(to);

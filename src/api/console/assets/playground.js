@@ -3,7 +3,7 @@
 
 import { call, keyring } from "./api.js";
 import { count, h } from "./dom.js";
-import { blank, compose, example, keep, kept, lastPart, load, mainOf, MOST_FILES, namesOf, pack, PARTS, request, schemaFileOf, unpack, withFiles } from "./draft.js";
+import { blank, compose, example, keep, kept, lastPart, load, mainOf, MAX_FILES, namesOf, pack, PARTS, request, schemaFileOf, unpack, withFiles } from "./draft.js";
 import { Editor } from "./editor.js";
 import { linkTo, remember } from "./link.js";
 
@@ -123,7 +123,7 @@ class Playground {
       this.attempt(async () => {
         const files = [...input.files];
         input.value = "";
-        if (files.length >= MOST_FILES) throw new Error(`Choose fewer than ${MOST_FILES} files.`);
+        if (files.length >= MAX_FILES) throw new Error(`Choose fewer than ${MAX_FILES} files.`);
         if (files.length > 0) await take(await Promise.all(files.map(load)));
       });
     const input = h("input", { id: `${id}-files`, type: "file", multiple: true, hidden: true, onchange: chosen });

@@ -35,7 +35,7 @@ use crate::events::ConnectorEvent;
 use crate::postgres::{Address, OutputPosition, PositionTable};
 
 /// The most changed relationships collected before their rows are computed.
-const MOST_AHEAD: usize = 5_000;
+const MAX_AHEAD: usize = 5_000;
 /// The pause between two attempts to continue with the state in memory.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The settings stored with the position.
@@ -209,7 +209,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 message = stream.next() => self.take(message?)?,
             }
             // Messages that are already available are included.
-            while self.heard.touched.len() + self.heard.subjects.len() < MOST_AHEAD {
+            while self.heard.touched.len() + self.heard.subjects.len() < MAX_AHEAD {
                 let Ok(message) = tokio::time::timeout(Duration::ZERO, stream.next()).await else { break };
                 self.take(message?)?;
             }

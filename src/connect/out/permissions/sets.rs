@@ -14,7 +14,7 @@ use super::table_plan::{Node, written};
 use super::tables::{Grant, GrantKind};
 
 /// The most cached nodes; beyond that, the cache is cleared.
-const MOST_KNOWN: usize = 500_000;
+const MAX_KNOWN: usize = 500_000;
 /// The most evaluation steps for one caveat.
 const CAVEAT_STEPS: u64 = 100_000;
 /// No expiration.
@@ -169,7 +169,7 @@ impl<'s> Sets<'s> {
                 }
             }
         }
-        if self.known.len() >= MOST_KNOWN {
+        if self.known.len() >= MAX_KNOWN {
             self.known.clear();
         }
         let links = Rc::new(links);

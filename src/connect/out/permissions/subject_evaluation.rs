@@ -15,7 +15,7 @@ use super::tables::{Grant, GrantKind};
 
 /// The most expirations checked for one row, one after the other. A longer grant gets the last of them, and is
 /// evaluated again then.
-const MOST_ENDS: usize = 16;
+const MAX_ENDS: usize = 16;
 
 /// Evaluates subjects in one state.
 pub(super) struct SubjectEvaluator<'s> {
@@ -117,7 +117,7 @@ impl SubjectEvaluator<'_> {
         };
         let TableKind::Each { expires: true, .. } = shape.kind else { return Ok(Some((standing, None))) };
         let mut at = self.now;
-        for _ in 0..MOST_ENDS {
+        for _ in 0..MAX_ENDS {
             let (later, holds_until) = self.decide(shape, object, subject, at)?;
             if std::mem::discriminant(&later) != std::mem::discriminant(decision) {
                 break;

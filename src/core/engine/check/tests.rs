@@ -457,10 +457,10 @@ fn a_circle_through_an_exclusion_is_an_error_alone_and_beside_others() {
 fn a_check_ends_when_nobody_waits() {
     let tuples = (0..5_000).map(|n| format!("group:big#member@group:g{n}#member"));
     let mut bench = Fixture::large(groups(), tuples);
-    let waiter = CancelToken::until(std::time::Instant::now() + std::time::Duration::from_secs(60));
-    bench.budget = Budget::on_behalf_of(waiter.clone());
+    let cancel_token = CancelToken::until(std::time::Instant::now() + std::time::Duration::from_secs(60));
+    bench.budget = Budget::on_behalf_of(cancel_token.clone());
     assert_eq!(bench.decide("group:big#member@user:tom").unwrap(), "denied");
-    waiter.leave();
+    cancel_token.leave();
     assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::GivenUp)));
     bench.budget = Budget::on_behalf_of(CancelToken::until(std::time::Instant::now()));
     assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::GivenUp)));

@@ -50,7 +50,7 @@ pub struct BatchContext {
     /// The batch ignores what has expired by this time. If an earlier batch had a later time, that one counts.
     pub now: TimestampMs,
     /// Who waits for it.
-    pub waiter: CancelToken,
+    pub cancel_token: CancelToken,
 }
 
 /// Counts what a lookup spends.
@@ -76,9 +76,9 @@ impl LookupMeter {
         &self.bounds
     }
 
-    pub(super) fn begin_batch(&mut self, waiter: &CancelToken) {
+    pub(super) fn begin_batch(&mut self, cancel_token: &CancelToken) {
         (self.batch_reads, self.dearest) = (0, 0);
-        self.budget = Budget::on_behalf_of(waiter.clone());
+        self.budget = Budget::on_behalf_of(cancel_token.clone());
         self.brief_until = self.bounds.brief_until.take();
         if self.is_brief() {
             self.budget.max_depth = BRIEF_DEPTH;
@@ -119,7 +119,7 @@ impl LookupMeter {
         if self.reads > self.bounds.max_reads {
             return Err(LookupError::ReadsExceeded { max_reads: self.bounds.max_reads });
         }
-        if !self.budget.waiter.waits() {
+        if !self.budget.cancel_token.waits() {
             return Err(CheckError::GivenUp.into());
         }
         Ok(())

@@ -95,7 +95,7 @@ impl ResourceLookup {
         if let Some(failed) = self.failed.take() {
             return Err(failed);
         }
-        self.spent.begin_batch(&turn.waiter);
+        self.spent.begin_batch(&turn.cancel_token);
         self.check_context.now = self.check_context.now.max(turn.now);
         let mut found = Vec::new();
         match self.fill(plan, view, most.min(self.spent.bounds().batch_results), &mut found) {

@@ -130,7 +130,7 @@ impl SubjectLookup {
         view: &dyn TupleReader,
         turn: &BatchContext,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
-        self.spent.begin_batch(&turn.waiter);
+        self.spent.begin_batch(&turn.cancel_token);
         self.check_context.now = self.check_context.now.max(turn.now);
         let check_context = self.check_context.clone();
         let mut checks = ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context);

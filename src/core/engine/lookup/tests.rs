@@ -293,7 +293,7 @@ fn what_expires_between_two_batches_is_not_given() {
         expiring("doc:ddd#ban@user:amy", 200),
     ]);
     let bench = bench.under(100, "{}");
-    let at = |now| BatchContext { now: TimestampMs(now), waiter: CancelToken::default() };
+    let at = |now| BatchContext { now: TimestampMs(now), cancel_token: CancelToken::default() };
     let plan = &bench.plan;
     let view = &*bench.view;
     let mut lookup =
@@ -344,8 +344,8 @@ fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
     let gone = CancelToken::until(Instant::now() + Duration::from_secs(60));
     gone.leave();
     let late = CancelToken::until(Instant::now());
-    for waiter in [gone, late] {
-        let turn = BatchContext { waiter, ..BatchContext::default() };
+    for cancel_token in [gone, late] {
+        let turn = BatchContext { cancel_token, ..BatchContext::default() };
         let plan = &bench.plan;
         let view = &*bench.view;
         let bounds = LookupBudget::default();

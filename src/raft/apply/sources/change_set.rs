@@ -121,7 +121,7 @@ impl<'a> ChangeSet<'a> {
     pub(super) fn write<B: StateBatch>(
         mut self,
         batch: &mut B,
-        stamp: CommandContext<'_>,
+        context: CommandContext<'_>,
         mut report: SourceReport,
     ) -> Result<SourceReport, StoreError> {
         let store = self.store;
@@ -148,10 +148,10 @@ impl<'a> ChangeSet<'a> {
                 batch.put_ledger(store, &LedgerKey::Deleted(number, since, &name).key(), Some(&[]))?;
             }
         }
-        self.updates.extend(self.owners.write(batch, (store, &mut self.state), stamp)?);
+        self.updates.extend(self.owners.write(batch, (store, &mut self.state), context)?);
         if !self.updates.is_empty() {
             let metadata_json = format!("{{\"source\":\"{}\"}}", self.name);
-            batch.put_change(store, stamp.at, &stamp.change(self.updates, metadata_json))?;
+            batch.put_change(store, context.at, &context.change(self.updates, metadata_json))?;
         }
         batch.put_ledger(store, &LedgerKey::Source(self.name).key(), Some(&self.state.encode()))?;
         report.epoch = self.state.session.epoch;

@@ -25,7 +25,7 @@ fn tuples(change: &RowChange) -> &[Tuple] {
 /// Applies the rows.
 pub(in crate::apply) fn ingest<B: StateBatch>(
     batch: &mut B,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     ingest: &Ingest,
 ) -> Result<Outcome, StoreError> {
     let Some(mut draft) = ChangeSet::read(batch, ingest.store, &ingest.source)? else {
@@ -53,15 +53,15 @@ pub(in crate::apply) fn ingest<B: StateBatch>(
             report.outdated += 1;
             continue;
         }
-        let next = next(&draft.state, change, known.as_ref(), stamp.now);
-        let next = Some(next).filter(|next| is_kept(&draft.state, stamp.level, next) && !is_forgotten(next));
+        let next = next(&draft.state, change, known.as_ref(), context.now);
+        let next = Some(next).filter(|next| is_kept(&draft.state, context.level, next) && !is_forgotten(next));
         draft.replace(batch, &change.row, known, next)?;
     }
     if let Some(refusal) = draft.too_many(&before) {
         return Ok(refused(refusal));
     }
-    advance(&mut draft.state, stamp, ingest, before.unaccepted == 0);
-    Ok(Outcome::SourceChanged(draft.write(batch, stamp, report)?))
+    advance(&mut draft.state, context, ingest, before.unaccepted == 0);
+    Ok(Outcome::SourceChanged(draft.write(batch, context, report)?))
 }
 
 /// Refuses a sender that does not hold the source, or that does not know its read position.
@@ -133,25 +133,25 @@ fn next(state: &SourceState, change: &RowChange, known: Option<&Row>, now: Times
 
 /// Stores the read position of the source, and that its holder was heard from. `had_none` says that no row waited for a
 /// schema before.
-fn advance(state: &mut SourceState, stamp: CommandContext<'_>, ingest: &Ingest, had_none: bool) {
+fn advance(state: &mut SourceState, context: CommandContext<'_>, ingest: &Ingest, had_none: bool) {
     if state.position != ingest.to || !ingest.changes.is_empty() {
         state.position.clone_from(&ingest.to);
-        state.stored_at = stamp.at;
+        state.stored_at = context.at;
     }
     if ingest.complete_to > state.complete_to.0 {
-        state.complete_to = (ingest.complete_to, stamp.at);
+        state.complete_to = (ingest.complete_to, context.at);
     }
     if let Some(progress) = &ingest.progress {
         state.progress.clone_from(progress);
     }
-    heard(state, stamp);
+    heard(state, context);
     if had_none {
         state.judged_by = ingest.schema_revision;
     }
 }
 
 /// Records that the holder was heard from just now.
-pub(super) fn heard(state: &mut SourceState, stamp: CommandContext<'_>) {
-    state.heard_at = stamp.now;
-    state.lapses_at = TimestampMs(stamp.now.0.saturating_add(state.hold_ms));
+pub(super) fn heard(state: &mut SourceState, context: CommandContext<'_>) {
+    state.heard_at = context.now;
+    state.lapses_at = TimestampMs(context.now.0.saturating_add(state.hold_ms));
 }

@@ -22,17 +22,17 @@ use crate::{FeatureLevel, Outcome};
 pub(in crate::apply) fn change<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     ChangeSource { store, source, change }: &ChangeSource,
 ) -> Result<Outcome, StoreError> {
     if let SourceChange::Register { relations } = change {
-        return register(batch, table, stamp, *store, source, relations);
+        return register(batch, table, context, *store, source, relations);
     }
     let Some(mut draft) = ChangeSet::read(batch, *store, source)? else { return Ok(refused(SourceRefusal::Unknown)) };
     let mut report = SourceReport::default();
     let refusal = match change {
         SourceChange::Register { .. } => None, // Dealt with above.
-        SourceChange::Open(open_by) => open(&mut draft.state, stamp, open_by),
+        SourceChange::Open(open_by) => open(&mut draft.state, context, open_by),
         SourceChange::Release(by) => {
             let refusal = session(&draft.state, by);
             if refusal.is_none() {
@@ -42,11 +42,11 @@ pub(in crate::apply) fn change<B: StateBatch>(
             refusal
         }
         SourceChange::BeginReconcile { session, position } => {
-            reconcile::begin(&mut draft.state, stamp, session, position)
+            reconcile::begin(&mut draft.state, context, session, position)
         }
         SourceChange::StartSweep { session, share } => reconcile::start_sweep(&mut draft.state, session, *share),
         SourceChange::ConfirmSweep => reconcile::confirm(&mut draft.state),
-        SourceChange::Sweep(step) => reconcile::sweep(batch, table, &mut draft, stamp, step, &mut report)?,
+        SourceChange::Sweep(step) => reconcile::sweep(batch, table, &mut draft, context, step, &mut report)?,
         SourceChange::Retry { schema_revision, accepted, all, handed_back } => {
             if let Some(refusal) = preconditions::schema(batch, *store, Some(*schema_revision))? {
                 return Ok(Outcome::Refused(refusal));
@@ -58,7 +58,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
             None
         }
         SourceChange::Forget { rows } => {
-            forget(batch, &mut draft, stamp, rows)?;
+            forget(batch, &mut draft, context, rows)?;
             None
         }
         SourceChange::Remove { keep } => {
@@ -70,12 +70,12 @@ pub(in crate::apply) fn change<B: StateBatch>(
             None
         }
         SourceChange::RemoveStep { rows, others, last } => {
-            return remove(batch, table, draft, stamp, rows, others, *last);
+            return remove(batch, table, draft, context, rows, others, *last);
         }
     };
     match refusal {
         Some(refusal) => Ok(refused(refusal)),
-        None => Ok(Outcome::SourceChanged(draft.write(batch, stamp, report)?)),
+        None => Ok(Outcome::SourceChanged(draft.write(batch, context, report)?)),
     }
 }
 
@@ -83,7 +83,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
 fn register<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     store: StoreId,
     source: &SourceName,
     relations: &BTreeSet<TypeRelation>,
@@ -99,17 +99,17 @@ fn register<B: StateBatch>(
     if is_new && !table.has_room(store, source) {
         return Ok(refused(SourceRefusal::TooMany { limit: limits::SOURCES as u64 }));
     }
-    let mut draft = known.unwrap_or_else(|| ChangeSet::of(store, source, SourceState::new(stamp.at)));
+    let mut draft = known.unwrap_or_else(|| ChangeSet::of(store, source, SourceState::new(context.at)));
     if draft.state.removing.is_some() {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
     }
-    let has_changed = own(&mut draft.state, stamp.at, relations);
+    let has_changed = own(&mut draft.state, context.at, relations);
     if has_changed {
         ownership::set(batch, table, store, source, draft.state.relations.iter().map(|owned| &owned.relation))?;
     }
     // Both facts go into one report: a new source has changed too.
     let report = SourceReport { finished: is_new, strays: u64::from(has_changed), ..SourceReport::default() };
-    Ok(Outcome::SourceChanged(draft.write(batch, stamp, report)?))
+    Ok(Outcome::SourceChanged(draft.write(batch, context, report)?))
 }
 
 /// Sets the relations that a source owns from `at` on; returns whether they changed.
@@ -137,7 +137,7 @@ fn own(state: &mut SourceState, at: Revision, relations: &BTreeSet<TypeRelation>
 }
 
 /// Sets the holder, and finds out whether the source must be reconciled.
-fn open(state: &mut SourceState, stamp: CommandContext<'_>, by: &OpenSource) -> Option<SourceRefusal> {
+fn open(state: &mut SourceState, context: CommandContext<'_>, by: &OpenSource) -> Option<SourceRefusal> {
     if state.removing.is_some() || state.session.epoch != by.replaces {
         return Some(SourceRefusal::Lost(state.session.clone()));
     }
@@ -161,13 +161,13 @@ fn open(state: &mut SourceState, stamp: CommandContext<'_>, by: &OpenSource) -> 
     }
     if state.lineage != by.lineage {
         state.comparable_since = state.round + 1;
-        (state.settled_below, state.complete_to) = (0, (0, stamp.at));
+        (state.settled_below, state.complete_to) = (0, (0, context.at));
     }
     state.session = SourceLeaseToken { epoch: by.replaces + 1, holder: by.holder.clone() };
     (state.hold_ms, state.cluster) = (by.hold_ms, by.cluster);
     state.mapping.clone_from(&by.mapping);
     state.lineage.clone_from(&by.lineage);
-    heard(state, stamp);
+    heard(state, context);
     None
 }
 
@@ -210,15 +210,15 @@ fn gives_its_own(state: &SourceState, tuples: &[Tuple]) -> bool {
 fn forget<B: StateBatch>(
     batch: &mut B,
     draft: &mut ChangeSet<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     rows: &[RowName],
 ) -> Result<(), StoreError> {
     let known = draft.rows(batch, rows.iter(), std::iter::empty())?;
     for (name, row) in rows.iter().zip(known) {
         let Some(row) = row else { continue };
         let RowState::Gone { since } = row.state else { continue };
-        let is_old = stamp.level >= FeatureLevel::SETTLED_DELETIONS
-            || since.0.saturating_add(limits::DELETED_ROW_MS) <= stamp.now.0;
+        let is_old = context.level >= FeatureLevel::SETTLED_DELETIONS
+            || since.0.saturating_add(limits::DELETED_ROW_MS) <= context.now.0;
         if is_old && draft.state.is_settled(&row) {
             draft.forget(name, Some(row), None);
         }
@@ -231,7 +231,7 @@ fn remove<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     mut draft: ChangeSet<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     rows: &[RowName],
     others: &[Vec<u8>],
     last: bool,
@@ -252,7 +252,7 @@ fn remove<B: StateBatch>(
     let number = draft.state.number;
     let counts = draft.state.counts;
     let is_empty = last && counts.rows() + counts.gone == 0;
-    let mut report = draft.write(batch, stamp, SourceReport::default())?;
+    let mut report = draft.write(batch, context, SourceReport::default())?;
     for key in others.iter().filter(|key| is_leftover(key, number)) {
         batch.put_ledger(store, key, None)?;
     }

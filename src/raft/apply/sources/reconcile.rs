@@ -18,7 +18,7 @@ const WHOLE: u64 = 10_000;
 /// Begins a reconcile: from now on, rows are sent again.
 pub(super) fn begin(
     state: &mut SourceState,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     by: &SourceLeaseToken,
     position: &[u8],
 ) -> Option<SourceRefusal> {
@@ -27,9 +27,9 @@ pub(super) fn begin(
     }
     state.round += 1;
     (state.phase, state.confirmed) = (Phase::Sending, false);
-    (state.position, state.stored_at) = (position.to_vec(), stamp.at);
+    (state.position, state.stored_at) = (position.to_vec(), context.at);
     state.counts.unsent = state.counts.rows();
-    heard(state, stamp);
+    heard(state, context);
     None
 }
 
@@ -72,7 +72,7 @@ pub(super) fn sweep<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     draft: &mut ChangeSet<'_>,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     step: &SweepStep,
     report: &mut SourceReport,
 ) -> Result<Option<SourceRefusal>, StoreError> {
@@ -91,17 +91,17 @@ pub(super) fn sweep<B: StateBatch>(
         let snapshot = RowVersion { number: step.version, part: u64::MAX };
         let is_comparable = row.round >= draft.state.comparable_since;
         let version = if is_comparable { snapshot.max(row.version) } else { snapshot };
-        let next = Row { round, version, state: RowState::Gone { since: stamp.now }, content: Vec::new() };
-        let next = Some(next).filter(|next| is_kept(&draft.state, stamp.level, next));
+        let next = Row { round, version, state: RowState::Gone { since: context.now }, content: Vec::new() };
+        let next = Some(next).filter(|next| is_kept(&draft.state, context.level, next));
         draft.replace(batch, name, Some(row), next)?;
     }
     if let Some(refusal) = draft.too_many(&before) {
         return Ok(Some(refusal));
     }
-    let strays = remove_strays(batch, draft.store, &draft.state, stamp, &step.strays)?;
+    let strays = remove_strays(batch, draft.store, &draft.state, context, &step.strays)?;
     report.strays = strays.len() as u64;
     draft.updates.extend(strays);
-    heard(&mut draft.state, stamp);
+    heard(&mut draft.state, context);
     if step.last && draft.state.counts.unsent == 0 {
         settle(batch, table, draft)?;
         report.finished = true;

@@ -155,10 +155,10 @@ impl ReferenceCounts {
         self,
         batch: &mut B,
         (store, state): (StoreId, &mut SourceState),
-        stamp: CommandContext<'_>,
+        context: CommandContext<'_>,
     ) -> Result<Vec<TupleUpdate>, StoreError> {
         let mut updates = Vec::with_capacity(self.touched.len());
-        let mut told = DeleteEvents::at(stamp.level);
+        let mut told = DeleteEvents::at(context.level);
         for (key, touched) in self.touched {
             let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
             if rows > 1 || touched.was_counted {
@@ -167,14 +167,14 @@ impl ReferenceCounts {
                 state.counts.shared += u64::from(rows > 1 && !touched.was_counted);
                 state.counts.shared -= u64::from(rows <= 1 && touched.was_counted);
             }
-            match (touched.wanted(stamp.now).cloned(), touched.current) {
+            match (touched.wanted(context.now).cloned(), touched.current) {
                 (Some(wanted), current) if current.as_ref() != Some(&wanted) => {
                     let tuple = Tuple { key, qualifiers: wanted };
-                    batch.put_at_time(store, stamp.at, &tuple, stamp.tuple_time())?;
+                    batch.put_at_time(store, context.at, &tuple, context.tuple_time())?;
                     updates.push(TupleUpdate { kind: UpdateKind::Touch, tuple });
                 }
                 (None, Some(current)) => {
-                    batch.delete(store, stamp.at, &key)?;
+                    batch.delete(store, context.at, &key)?;
                     updates.push(told.deletion(key, current, &Qualifiers::default()));
                 }
                 // Unchanged, or not the source's own, which a reconcile removes.
@@ -190,16 +190,16 @@ pub(super) fn remove_strays<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
     state: &SourceState,
-    stamp: CommandContext<'_>,
+    context: CommandContext<'_>,
     keys: &[TupleKey],
 ) -> Result<Vec<TupleUpdate>, StoreError> {
     let mut updates = Vec::new();
-    let mut told = DeleteEvents::at(stamp.level);
+    let mut told = DeleteEvents::at(context.level);
     for key in keys {
         let since = state.owned(key.resource.object_type.as_str(), key.relation.as_str()).map(|owned| owned.since);
         let found = batch.lookup_written(store, key)?;
         let Some((_, qualifiers)) = found.filter(|(at, _)| since.is_some_and(|since| *at < since)) else { continue };
-        batch.delete(store, stamp.at, key)?;
+        batch.delete(store, context.at, key)?;
         updates.push(told.deletion(key.clone(), qualifiers, &Qualifiers::default()));
     }
     Ok(updates)

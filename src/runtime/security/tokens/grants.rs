@@ -12,7 +12,7 @@ use super::Grant;
 use crate::security::{Scope, ScopeLimits};
 
 /// The most stores that a claim may name.
-const MOST_STORES: usize = 100;
+const MAX_STORES: usize = 100;
 
 /// What a token can do in one scope.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub(super) fn rights(grants: &[Grant], claims: &Map<String, Value>) -> (Vec<usiz
 
 fn stores_in(claims: &Map<String, Value>, name: &str) -> Option<Vec<StoreRef>> {
     let stores: Vec<StoreRef> = values(claims, name).iter().filter_map(|store| store.parse().ok()).collect();
-    (1..=MOST_STORES).contains(&stores.len()).then_some(stores)
+    (1..=MAX_STORES).contains(&stores.len()).then_some(stores)
 }
 
 impl Rights {

@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::security::{KeyEntry, RateLimits, Scope, ScopeLimits, key_file};
 
-const MOST_ISSUERS: usize = 20;
+const MAX_ISSUERS: usize = 20;
 /// Each new token is compared with all of them.
-const MOST_GRANTS: usize = 1_000;
+const MAX_GRANTS: usize = 1_000;
 const LONGEST_NAME: usize = 32;
 
 /// An issuer whose tokens are accepted.
@@ -113,9 +113,9 @@ impl IssuerEntry {
             IssuerAddress::new(url, None)
                 .map_err(|problem| format!("cannot discover the keys of {name}: {problem}"))?;
         }
-        if !(1..=MOST_GRANTS).contains(&grants.len()) {
+        if !(1..=MAX_GRANTS).contains(&grants.len()) {
             return Err(format!(
-                "gives the issuer {name} {} grants; write 1 to {MOST_GRANTS} [[issuer.grant]]",
+                "gives the issuer {name} {} grants; write 1 to {MAX_GRANTS} [[issuer.grant]]",
                 grants.len()
             ));
         }
@@ -136,8 +136,8 @@ impl IssuerEntry {
 
 /// Checks the issuers of a file.
 pub(in crate::security) fn check_all(issuers: &[IssuerEntry]) -> Result<(), String> {
-    if issuers.len() > MOST_ISSUERS {
-        return Err(format!("has {} issuers, but the limit is {MOST_ISSUERS}", issuers.len()));
+    if issuers.len() > MAX_ISSUERS {
+        return Err(format!("has {} issuers, but the limit is {MAX_ISSUERS}", issuers.len()));
     }
     for (at, issuer) in issuers.iter().enumerate() {
         issuer.check()?;

@@ -20,7 +20,7 @@ use crate::security::key_use::{LastUse, now_s};
 use crate::security::{Denied, KeyHolder, RateLimits, Scope, Usage, scope_limits};
 
 /// The most tokens that are remembered. Others are verified again.
-pub(super) const MOST_REMEMBERED: usize = if cfg!(test) { 16 } else { 10_000 };
+pub(super) const MAX_REMEMBERED: usize = if cfg!(test) { 16 } else { 10_000 };
 /// The longest subject: that of OpenID Connect.
 const LONGEST_SUBJECT: usize = 255;
 /// The longest subject in the name of a holder, which must not be longer than that of a key.
@@ -193,9 +193,9 @@ impl TokenRing {
     fn remember(&self, token: &str, verified: Verified, now_s: u64) -> Arc<Verified> {
         let verified = Arc::new(verified);
         let mut remembered = self.remembered.write();
-        if remembered.len() >= MOST_REMEMBERED {
+        if remembered.len() >= MAX_REMEMBERED {
             // Makes room for many, so that this is rare. The order of the table is random.
-            let mut room = MOST_REMEMBERED - MOST_REMEMBERED / 8;
+            let mut room = MAX_REMEMBERED - MAX_REMEMBERED / 8;
             remembered.retain(|_, known| {
                 let stays = room > 0 && now_s < known.identity.ends_at_s;
                 room -= usize::from(stays);

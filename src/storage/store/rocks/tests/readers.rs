@@ -77,7 +77,7 @@ fn a_look_up_reads_a_few_blocks() {
     const TUPLES: u32 = 60_000;
     const LOOK_UPS: u32 = 100;
     /// The maximum of data read; indexes and filters are in memory.
-    const MOST_BYTES: u64 = 24 << 10;
+    const MAX_BYTES: u64 = 24 << 10;
     let dir = tempfile::tempdir().unwrap();
     let tight = StoreOptions { block_cache_bytes: 64 << 10, write_buffer_bytes: 64 << 20, ..options() };
     let store = RocksStore::open(dir.path(), tight).unwrap();
@@ -100,7 +100,7 @@ fn a_look_up_reads_a_few_blocks() {
     }
     let read = counted.metric(PerfMetric::BlockReadByte) / u64::from(LOOK_UPS);
     set_perf_stats(PerfStatsLevel::Disable);
-    assert!((1..=MOST_BYTES).contains(&read), "{read} bytes for each");
+    assert!((1..=MAX_BYTES).contains(&read), "{read} bytes for each");
 }
 
 /// Fetches tuples, and returns how often that searched the memtable.
