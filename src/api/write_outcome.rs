@@ -1,15 +1,14 @@
-//! Says in the error of a write what became of it, where the cause alone does not: a node without a leader, a limit, a
-//! deadline or a fault can end a write at any step, and the code that fails there does not know that it serves a write.
+//! Gives the error of a write its [`Effect`], in the details and in words: a node without a leader, a limit, a deadline or a
+//! fault can end a write at any step, and the code that fails there does not know that it serves a write.
 //!
-//! Invariant: "nothing was written" is added only to errors whose reason promises that, and only if no part of the call
-//! took effect.
+//! Invariant: the effect is `none`, and "nothing was written" is added, only if the reason of the error promises that, and
+//! no part of the call took effect.
 
 use http::HeaderMap;
-use prost::Message as _;
+use quorate_core::model::Effect;
 use quorate_runtime::request_attributes::noted;
-use quorate_wire::google::rpc;
 use tonic::{Code, Status};
-use tonic_types::StatusExt as _;
+use tonic_types::{ErrorInfo, StatusExt as _};
 
 use crate::headers::has_idempotency_key;
 use crate::methods::Method;
@@ -39,71 +38,112 @@ impl WriteCall {
         }
     }
 
-    /// The status with the outcome; `None` if it needs none. It has no metadata.
+    /// The status with its effect; `None` if it needs no change. It has no metadata.
     pub(crate) fn explained(self, status: &Status) -> Option<Status> {
-        let has_effect = noted(|notes| notes.effect.is_some()).unwrap_or(false);
-        let message = format!("{}: {}", self.outcome(status, has_effect)?, status.message());
-        let details = rpc::Status { message: message.clone(), ..rpc::Status::decode(status.details()).ok()? };
-        Some(Status::with_details(status.code(), message, details.encode_to_vec().into()))
+        let mut details = status.get_error_details();
+        // OpenFGA's own errors stay as OpenFGA gives them.
+        let mut info = details.error_info().filter(|info| info.domain != "openfga.dev")?.clone();
+        let has_changed_state = noted(|notes| notes.effect.is_some()).unwrap_or(false);
+        let (effect, preface) = self.outcome(&info, has_changed_state);
+        match effect {
+            Some(effect) => info.metadata.insert(Effect::DETAIL.to_owned(), effect.as_str().to_owned()),
+            None => info.metadata.remove(Effect::DETAIL),
+        };
+        details.set_error_info(info.reason, info.domain, info.metadata);
+        Some(Status::with_error_details(status.code(), format!("{preface}{}", status.message()), details))
     }
 
-    fn outcome(self, status: &Status, has_effect: bool) -> Option<&'static str> {
-        const UNKNOWN: &str = "the outcome of the write is unknown";
-        let info = status.get_details_error_info()?;
-        // An import says how far it came.
-        let is_partly_loaded = info.metadata.get("relationships_loaded").is_some_and(|count| count != "0");
-        match info.reason.as_str() {
-            "INTERNAL" => Some(UNKNOWN),
-            _ if is_partly_loaded || status.message().contains("nothing was ") => None,
-            "UNAVAILABLE" | "DEADLINE_EXCEEDED" | "RESOURCE_EXHAUSTED" | "RATE_LIMITED" => Some(match has_effect {
-                true => UNKNOWN,
-                false if self.may_be_repeated => "nothing was written by this attempt",
-                false => "nothing was written",
-            }),
-            _ => None,
+    /// The effect, if one can be stated, and the words to put before the message.
+    fn outcome(self, info: &ErrorInfo, has_changed_state: bool) -> (Option<Effect>, &'static str) {
+        const UNKNOWN: (Option<Effect>, &str) = (Some(Effect::Unknown), "the outcome of the write is unknown: ");
+        const AT_ANY_STEP: [&str; 4] = ["UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED", "RATE_LIMITED"];
+        let stated = info.metadata.get(Effect::DETAIL).map(|value| Effect::from_detail(value));
+        match stated {
+            _ if info.reason == "INTERNAL" => UNKNOWN,
+            Some(Effect::Partial | Effect::Unknown) => (stated, ""),
+            None if AT_ANY_STEP.contains(&info.reason.as_str()) => match (has_changed_state, self.may_be_repeated) {
+                (true, _) => UNKNOWN,
+                (false, true) => (Some(Effect::None), "nothing was written by this attempt: "),
+                (false, false) => (Some(Effect::None), "nothing was written: "),
+            },
+            // A refusal, which speaks only for its own step.
+            Some(Effect::None) | None => ((!has_changed_state).then_some(Effect::None), ""),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use prost::Message as _;
+    use quorate_convert::{stated_effect, to_status};
     use quorate_core::model::{Error, ErrorCode};
     use quorate_runtime::request_attributes::{note_effect, with_notes};
+    use quorate_wire::google::rpc;
 
     use super::*;
-    use crate::to_status;
 
-    fn explain(may_be_repeated: bool, error: Error) -> String {
+    const TRANSIENT: [ErrorCode; 3] = [ErrorCode::Unavailable, ErrorCode::DeadlineExceeded, ErrorCode::RateLimited];
+
+    fn error(code: ErrorCode) -> Error {
+        Error::new(code, "why").with("name", "value").retry_after(Duration::from_secs(1))
+    }
+
+    #[track_caller]
+    fn assert_explained(may_be_repeated: bool, error: Error, effect: Option<Effect>, preface: &str) {
         let before = to_status(error);
         let mut headers = before.clone().into_http::<()>().headers().clone();
         WriteCall { may_be_repeated }.explain_answer(&mut headers);
         let after = Status::from_header_map(&headers).expect("a status");
-        let reason = |status: &Status| status.get_details_error_info().map(|info| info.reason);
-        assert_eq!((after.code(), reason(&after)), (before.code(), reason(&before)));
+        let unchanged = |status: &Status| {
+            let mut info = status.get_details_error_info().expect("every error has one");
+            let retry_delay = status.get_details_retry_info().and_then(|retry| retry.retry_delay);
+            (status.code(), info.reason, info.domain, info.metadata.remove("name"), retry_delay)
+        };
+        assert_eq!(unchanged(&after), unchanged(&before));
         assert_eq!(rpc::Status::decode(after.details()).expect("valid").message, after.message());
-        after.message().to_owned()
+        assert_eq!(stated_effect(&after), effect);
+        assert_eq!(after.message(), format!("{preface}{}", before.message()));
+    }
+
+    #[test]
+    fn a_write_that_changed_nothing_says_so() {
+        for code in TRANSIENT {
+            assert_explained(false, error(code), Some(Effect::None), "nothing was written: ");
+            assert_explained(true, error(code), Some(Effect::None), "nothing was written by this attempt: ");
+        }
+        assert_explained(false, error(ErrorCode::InvalidArgument), Some(Effect::None), "");
+    }
+
+    #[test]
+    fn a_stated_effect_stays_and_gets_no_more_words() {
+        for code in TRANSIENT {
+            for effect in [Effect::None, Effect::Partial, Effect::Unknown] {
+                assert_explained(false, error(code).with_effect(effect), Some(effect), "");
+            }
+        }
+        assert_explained(false, error(ErrorCode::OutcomeUnknown), Some(Effect::Unknown), "");
     }
 
     #[tokio::test]
-    async fn only_a_write_without_any_effect_says_that_nothing_was_written() {
-        let error = |code| Error::new(code, "why");
-        for code in [ErrorCode::Unavailable, ErrorCode::DeadlineExceeded, ErrorCode::RateLimited] {
-            assert_eq!(explain(false, error(code)), "nothing was written: why");
-            assert_eq!(explain(true, error(code)), "nothing was written by this attempt: why");
-            assert_eq!(explain(false, error(code).with("relationships_loaded", 7)), "why");
-            let after_an_effect = async {
-                note_effect(7, false);
-                explain(false, error(code))
-            };
-            assert_eq!(with_notes(after_an_effect).await.0, "the outcome of the write is unknown: why");
-        }
-        assert!(explain(false, error(ErrorCode::Internal)).starts_with("the outcome of the write is unknown: "));
-        assert_eq!(
-            explain(false, Error::new(ErrorCode::Unavailable, "nothing was changed: a")),
-            "nothing was changed: a"
+    async fn after_a_change_or_a_fault_the_effect_is_never_none() {
+        const UNKNOWN: &str = "the outcome of the write is unknown: ";
+        assert_explained(false, error(ErrorCode::Internal), Some(Effect::Unknown), UNKNOWN);
+        assert_explained(
+            false,
+            error(ErrorCode::Internal).with_effect(Effect::Partial),
+            Some(Effect::Unknown),
+            UNKNOWN,
         );
-        for code in [ErrorCode::OutcomeUnknown, ErrorCode::InvalidArgument] {
-            assert_eq!(explain(false, error(code)), "why");
-        }
+        let after_a_change = async {
+            note_effect(7, false);
+            for code in TRANSIENT {
+                assert_explained(false, error(code), Some(Effect::Unknown), UNKNOWN);
+                assert_explained(false, error(code).with_effect(Effect::None), None, "");
+            }
+            assert_explained(false, error(ErrorCode::InvalidArgument), None, "");
+        };
+        with_notes(after_a_change).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Errors on the wire: the one place that turns an [`ErrorCode`] into a gRPC code and a `google.rpc.ErrorInfo`.
+//! Errors on the wire: the one place that turns an [`ErrorCode`] into a gRPC code and a `google.rpc.ErrorInfo`, and
+//! that reads the [`Effect`] back from a status.
 //!
 //! Clients of SpiceDB branch on the code and on the reason, so both are the ones that SpiceDB gives in the same case.
 //! If SpiceDB has no reason, the domain is our own.
@@ -6,7 +7,7 @@
 use std::collections::HashMap;
 
 use prost::Message as _;
-use quorate_core::model::{Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_wire::authzed::v1::ErrorReason;
 use quorate_wire::google::rpc;
 use tonic::{Code, Status};
@@ -37,6 +38,10 @@ impl Reason {
 #[must_use]
 pub fn to_status(error: Error) -> Status {
     let (code, reason) = code_and_reason(error.code);
+    let error = match error.effect() {
+        Some(effect) => error.with_effect(effect),
+        None => error,
+    };
     let message = if error.code == ErrorCode::Internal {
         // The details are for the operator; a client can only report that it happened.
         tracing::error!(message = %error.message, "a request failed because of an error in this node");
@@ -52,6 +57,12 @@ pub fn to_status(error: Error) -> Status {
         shown.set_retry_info(error.retry_after);
     }
     Status::with_error_details(code, message, shown)
+}
+
+/// What the failed call has changed, if the details of `status` state that.
+#[must_use]
+pub fn stated_effect(status: &Status) -> Option<Effect> {
+    status.get_details_error_info()?.metadata.get(Effect::DETAIL).map(|value| Effect::from_detail(value))
 }
 
 /// The status of one item inside a response.
@@ -164,6 +175,22 @@ mod tests {
             assert_eq!(info.metadata.get("name").map(String::as_str), Some("value"), "{code:?}");
             assert_eq!((item.code, item.message.as_str(), item.details.len()), (grpc as i32, "what to do", 1));
         }
+    }
+
+    #[test]
+    fn the_effect_travels_in_the_details() {
+        let error = |code| Error::new(code, "why");
+        let received = |error| stated_effect(&to_status(error));
+        assert_eq!(received(error(ErrorCode::Unavailable)), None);
+        for effect in [Effect::None, Effect::Partial, Effect::Unknown] {
+            assert_eq!(
+                received(error(ErrorCode::Unavailable).with_effect(Effect::None).with_effect(effect)),
+                Some(effect)
+            );
+            assert_eq!(received(error(ErrorCode::OutcomeUnknown).with_effect(effect)), Some(Effect::Unknown));
+        }
+        assert_eq!(received(error(ErrorCode::OutcomeUnknown)), Some(Effect::Unknown));
+        assert_eq!(received(error(ErrorCode::Unavailable).with("effect", "of a later version")), Some(Effect::Unknown));
     }
 
     #[test]

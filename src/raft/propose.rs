@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use quorate_core::model::{Error, ErrorCode, Revision};
+use quorate_core::model::{Effect, Error, ErrorCode, Revision};
 use quorate_runtime::clock::{WallClock, monotonic};
 #[cfg(feature = "mutants")]
 use quorate_runtime::mutants::Mutant;
@@ -427,7 +427,8 @@ impl From<ProposeError> for Error {
             ProposeError::Overloaded => ErrorCode::ResourceExhausted,
             ProposeError::TooLarge { .. } => ErrorCode::InvalidArgument,
         };
-        Self::new(code, error.to_string())
+        let effect = if code == ErrorCode::OutcomeUnknown { Effect::Unknown } else { Effect::None };
+        Self::new(code, error.to_string()).with_effect(effect)
     }
 }
 

@@ -118,7 +118,7 @@ impl Services {
                 "nobody was suspended: the limit of {limit} suspensions in all stores together is reached; delete the \
                  relationships of subjects that are gone for good, and resume them"
             );
-            Error::new(ErrorCode::ResourceExhausted, message)
+            Error::new(ErrorCode::ResourceExhausted, message).with("limit", "suspensions")
         })?;
         Ok((self.written(call.store, settled.revision, settled.repeated)?.zookie, ended))
     }

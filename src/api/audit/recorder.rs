@@ -9,7 +9,7 @@ use std::sync::Arc;
 use http::{Extensions, HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use quorate_audit::{ACTOR, AuditLog, AuditWriteFailed, Caller, Kind, Line, Outcome, QueueSlot, actor};
-use quorate_core::model::{Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_runtime::request_attributes::{
     RequestAttributes, begin_decisions, begin_record, note_key, to_record, with_decisions,
 };
@@ -191,7 +191,7 @@ async fn record_checks<E>(
 fn refuse_unrecorded(inner: &Inner, caller: Caller) -> Response<Body> {
     const MESSAGE: &str = "nothing was changed: this node must record every change in its audit log, but cannot write the \
                            log; try another node";
-    let status = to_status(Error::new(ErrorCode::Unavailable, MESSAGE));
+    let status = to_status(Error::new(ErrorCode::Unavailable, MESSAGE).with_effect(Effect::None));
     let response = status.into_http();
     let ending = CallOutcome::of(response.headers(), true);
     inner.audit_log.write_later(None, &[line(inner, Kind::Change, caller, RequestAttributes::NONE, ending)]);
@@ -288,14 +288,15 @@ impl CallOutcome {
         let status = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
         let Some(status) = status else { return Self { outcome: Outcome::Done, code: "OK", reason: None } };
         let details = status.get_details_error_info();
-        let loaded = details.as_ref().and_then(|info| info.metadata.get("relationships_loaded"));
         let reason = details.as_ref().map(|info| info.reason.clone());
         let is_unknown = matches!(reason.as_deref(), Some("OUTCOME_UNKNOWN" | "INTERNAL") | None);
-        let outcome = match loaded {
+        let outcome = match quorate_convert::stated_effect(&status) {
             _ if is_unknown => Outcome::Unknown,
-            Some(count) if count != "0" => Outcome::Partly,
-            Some(_) | None if is_plain || status.message().starts_with("nothing was changed") => Outcome::Refused,
-            Some(_) | None => Outcome::Failed,
+            Some(Effect::Unknown) => Outcome::Unknown,
+            Some(Effect::Partial) => Outcome::Partly,
+            Some(Effect::None) => Outcome::Refused,
+            None if is_plain => Outcome::Refused,
+            None => Outcome::Failed,
         };
         Self { outcome, code: code_name(status.code()), reason }
     }
@@ -548,15 +549,18 @@ mod tests {
         for (code, is_plain, expected) in cases {
             assert_eq!(of(Error::new(code, "why"), is_plain).outcome, expected, "{code:?}");
         }
-        assert_eq!(of(Error::new(ErrorCode::Unavailable, "nothing was changed: why"), false).outcome, Outcome::Refused);
-        let stopped = |loaded: u64| Error::new(ErrorCode::AlreadyExists, "why").with("relationships_loaded", loaded);
-        assert_eq!(of(stopped(0), true).outcome, Outcome::Refused);
+        let unavailable = Error::new(ErrorCode::Unavailable, "nothing was changed: why");
+        assert_eq!(of(unavailable.clone(), false).outcome, Outcome::Failed, "the words do not count");
+        assert_eq!(of(unavailable.clone().with_effect(Effect::None), false).outcome, Outcome::Refused);
+        assert_eq!(of(unavailable.with_effect(Effect::Unknown), true).outcome, Outcome::Unknown);
+        let stopped = Error::new(ErrorCode::AlreadyExists, "why");
+        assert_eq!(of(stopped.clone(), true).outcome, Outcome::Refused);
         let partly = CallOutcome {
             outcome: Outcome::Partly,
             code: "ALREADY_EXISTS",
             reason: Some("ERROR_REASON_ATTEMPT_TO_RECREATE_RELATIONSHIP".to_owned()),
         };
-        assert_eq!(of(stopped(7), true), partly);
+        assert_eq!(of(stopped.with_effect(Effect::Partial), true), partly);
         assert_eq!(CallOutcome::of(&HeaderMap::new(), true).outcome, Outcome::Done);
     }
 }

@@ -130,6 +130,38 @@ pub enum ErrorCode {
     UnknownSource,
 }
 
+/// What a failed call has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Effect {
+    /// Nothing, for certain.
+    None,
+    /// A part of the call took effect, and the rest did not.
+    Partial,
+    /// The call may or may not take effect, also after the error has arrived.
+    Unknown,
+}
+
+impl Effect {
+    /// The name of the detail of an error that holds its effect.
+    pub const DETAIL: &'static str = "effect";
+
+    /// The value of that detail.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Partial => "partial",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Reads the value of that detail. A value of a later version promises nothing, so it is [`Effect::Unknown`].
+    #[must_use]
+    pub fn from_detail(value: &str) -> Self {
+        [Self::None, Self::Partial].into_iter().find(|effect| effect.as_str() == value).unwrap_or(Self::Unknown)
+    }
+}
+
 /// An error of the public interface: a code for programs, a message for people that says what to do, and named details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
@@ -161,6 +193,23 @@ impl Error {
     pub fn with(mut self, name: &'static str, value: impl fmt::Display) -> Self {
         self.details.push((name, value.to_string()));
         self
+    }
+
+    /// States what the failed call has changed, in place of an earlier statement. The message must say the same to a
+    /// person: a front end adds such words only to an error that states no effect.
+    #[must_use]
+    pub fn with_effect(mut self, effect: Effect) -> Self {
+        self.details.retain(|(name, _)| *name != Effect::DETAIL);
+        self.with(Effect::DETAIL, effect.as_str())
+    }
+
+    /// What the failed call has changed, if the error states that. The code [`ErrorCode::OutcomeUnknown`] always does.
+    #[must_use]
+    pub fn effect(&self) -> Option<Effect> {
+        if self.code == ErrorCode::OutcomeUnknown {
+            return Some(Effect::Unknown);
+        }
+        self.details.iter().find(|(name, _)| *name == Effect::DETAIL).map(|(_, value)| Effect::from_detail(value))
     }
 }
 

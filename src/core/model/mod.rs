@@ -26,7 +26,7 @@ mod write_record;
 pub use consistency_floor::{Floor, Floors};
 pub use decision::Decision;
 pub use enforcement_mode::{EnforcementMode, EnforcementModes, TypeEnforcementMode};
-pub use error::{Error, ErrorCode};
+pub use error::{Effect, Error, ErrorCode};
 pub use filter::Counter;
 pub use filter::{SubjectFilter, SubjectRelationFilter, TraitFilter, TupleFilter};
 pub use filter_index::FilterIndex;

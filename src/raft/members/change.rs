@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::model::{Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 
 use crate::{FeatureLevel, NodeAddress, SupportedLevels};
@@ -266,7 +266,11 @@ impl From<MemberChangeError> for Error {
             MemberChangeError::AnotherLeads { .. } => ErrorCode::AnotherLeads,
             MemberChangeError::Interrupted | MemberChangeError::Unknown(_) => ErrorCode::OutcomeUnknown,
         };
-        Self::new(code, error.to_string())
+        let public = Self::new(code, error.to_string());
+        match code {
+            ErrorCode::AnotherLeads | ErrorCode::OutcomeUnknown => public,
+            _ => public.with_effect(Effect::None),
+        }
     }
 }
 
@@ -306,6 +310,7 @@ mod tests {
         for (error, at_first, once_begun) in cases {
             assert_eq!((error.passes(false), error.passes(true)), (at_first, once_begun), "{error}");
             let unchanged = error.to_string().starts_with("nothing was changed");
+            assert_eq!(Error::from(error.clone()).effect() == Some(Effect::None), unchanged, "{error}");
             let expected = if unchanged { MemberChangeError::Interrupted } else { error.clone() };
             assert_eq!(error.once_begun(), expected);
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::ChangeMembers;
-use quorate_core::model::{Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_runtime::clock::monotonic;
 
 use super::change::MemberChangeError;
@@ -57,7 +57,7 @@ impl From<AdmissionError> for Error {
             AdmissionError::AddressTaken(_) => ErrorCode::WrongState,
             AdmissionError::NotAdmitted(_) => ErrorCode::Unavailable,
         };
-        Self::new(code, error.to_string())
+        Self::new(code, error.to_string()).with_effect(Effect::None)
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use quorate_core::model::{Error, ErrorCode, PlaceName};
+use quorate_core::model::{Effect, Error, ErrorCode, PlaceName};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
@@ -53,10 +53,12 @@ impl Replica {
     /// Sets the home region; `None` for anywhere. Returns whether that changed anything, judged by what was committed
     /// before the call.
     pub async fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> Result<bool, Error> {
-        let unchanged = |error: Error| Error { message: format!("nothing was changed: {}", error.message), ..error };
+        let unchanged = |error: Error| {
+            Error { message: format!("nothing was changed: {}", error.message), ..error }.with_effect(Effect::None)
+        };
         self.catch_up(deadline).await.map_err(unchanged)?;
         let settings = self.settings();
-        let refused = |why: String| Err(Error::new(ErrorCode::WrongState, format!("nothing was changed: {why}")));
+        let refused = |why: String| Err(unchanged(Error::new(ErrorCode::WrongState, why)));
         if settings.level < FeatureLevel::LOCALITIES {
             let level = settings.level;
             let needed = FeatureLevel::LOCALITIES;

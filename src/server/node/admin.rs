@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate_core::model::{Error, ErrorCode, PlaceName, Revision};
+use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision};
 use quorate_raft::{FeatureLevel, NodeIdentity, Replica, ReplicaStatus, Role, SourceSummary, SupportedLevels};
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, Warning, WarningKind};
 use quorate_service::{
@@ -59,7 +59,7 @@ impl Admin {
             MembershipState::Waiting => {
                 const MESSAGE: &str =
                     "nothing was changed: this node is not a member of a cluster; init or join it first";
-                Err(Error::new(ErrorCode::Unavailable, MESSAGE))
+                Err(Error::new(ErrorCode::Unavailable, MESSAGE).with_effect(Effect::None))
             }
         }
     }
@@ -169,7 +169,9 @@ async fn form(node: Arc<Node>) -> Result<ClusterFormed, Error> {
     replica.read_index().get(deadline).await?;
     // A new cluster has no older versions to wait for.
     let to = node.announcement().levels.highest;
-    replica.change_members(MemberChange::RaiseLevel { to }, deadline).await?;
+    let raised = replica.change_members(MemberChange::RaiseLevel { to }, deadline).await;
+    // The cluster exists, whatever the error says of the level.
+    raised.map_err(|error| Error::from(error).with_effect(Effect::Partial))?;
     Ok(ClusterFormed { lineage, node_id })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_consistency::Requirement;
-use quorate_core::model::{Error, ErrorCode, SourceName, TypeRelation, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, SourceName, TypeRelation, limits};
 use quorate_raft::{OpenSource, Phase, ReconcileReason, SourceChange, SourceCounts, SourceRefusal, SourceState};
 
 use super::{SourceLeaseToken, not_owned, unexpected};
@@ -101,7 +101,7 @@ impl Services {
             }
             Err(SourceRefusal::TooMany { limit }) => {
                 let message = format!("nothing was changed: the limit of {limit} sources is reached; remove one first");
-                Err(Error::new(ErrorCode::ResourceExhausted, message))
+                Err(Error::new(ErrorCode::ResourceExhausted, message).with_effect(Effect::None))
             }
             Err(SourceRefusal::Lost(_)) => Err(being_removed(&source)),
             Err(refusal) => Err(unexpected(&source, &refusal)),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
+    Effect, Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
 };
 use quorate_raft::{SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
@@ -254,7 +254,7 @@ impl Services {
             Err(SourceRefusal::Lost(session)) => return Ok(SweepAnswer::Lost(session)),
             Err(SourceRefusal::Full { limit, .. }) => {
                 let message = format!("nothing was removed: the source would have more than {limit} deleted rows");
-                return Err(Error::new(ErrorCode::ResourceExhausted, message));
+                return Err(Error::new(ErrorCode::ResourceExhausted, message).with_effect(Effect::None));
             }
             Err(refusal) => return Err(unexpected(&source, &refusal)),
         };

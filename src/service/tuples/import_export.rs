@@ -9,7 +9,7 @@ use std::time::Duration;
 use foldhash::HashSet;
 use futures::{Stream, StreamExt as _};
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
-use quorate_core::model::{Error, ErrorCode, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::clock::monotonic;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -61,7 +61,10 @@ impl Services {
         batches: impl Stream<Item = Result<Vec<Tuple>, Error>> + Send,
     ) -> Result<u64, Error> {
         const BUSY: &str = "nothing was imported: this node has too many imports in progress; try again later";
-        let _permit = self.imports.try_acquire().map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY))?;
+        let _permit = self
+            .imports
+            .try_acquire()
+            .map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
         let mut loaded = 0;
         self.import_all(call, batches, &mut loaded).await.map_err(|error| partly(error, loaded))?;
         Ok(loaded)
@@ -127,6 +130,7 @@ fn partly(mut error: Error, loaded: u64) -> Error {
         let claims = ["nothing was written: ", "nothing was changed: "];
         let why = claims.iter().find_map(|claim| error.message.strip_prefix(claim)).unwrap_or(&error.message);
         error.message = format!("{why}; the first {loaded} relationships of the stream were imported: {go_on}");
+        error = error.with_effect(Effect::Partial);
     }
     error.with("relationships_loaded", loaded)
 }

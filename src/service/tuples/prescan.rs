@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use quorate_consistency::{ChangeSource, Requirement};
 use quorate_core::model::{
-    Error, ErrorCode, FilterIndex, Precondition, Revision, StoreId, TimestampMs, TupleFilter, TupleKey, UpdateKind,
+    Effect, Error, ErrorCode, FilterIndex, Precondition, Revision, StoreId, TimestampMs, TupleFilter, TupleKey,
+    UpdateKind,
 };
 use quorate_raft::{DeleteTuples, FeatureLevel, FilterMatches, PrescanResult};
 use quorate_runtime::clock::monotonic;
@@ -135,7 +136,7 @@ impl Search<'_> {
         if monotonic() >= self.until {
             const MESSAGE: &str = "nothing was written: the deadline passed during the search for relationships that \
                                    match a filter; use a longer deadline, or a filter with a resource or a subject";
-            return Err(Error::new(ErrorCode::DeadlineExceeded, MESSAGE));
+            return Err(Error::new(ErrorCode::DeadlineExceeded, MESSAGE).with_effect(Effect::None));
         }
         let mut has_enough = false;
         *place = self.view.tuples().scan_some(filter, place.as_ref(), rows, &mut |row| {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use foldhash::{HashSet, HashSetExt as _};
 use quorate_consistency::Requirement;
 use quorate_core::model::{
-    Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind, limits,
+    Effect, Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind,
+    limits,
 };
 use quorate_core::schema::Schema;
 use quorate_raft::{Prescanned, ProposalResult, WriteRefusal};
@@ -51,6 +52,7 @@ struct Judgement {
 fn before_proposal(mut error: Error) -> Error {
     if error.code == ErrorCode::Unavailable {
         error.message.insert_str(0, "nothing was written: ");
+        return error.with_effect(Effect::None);
     }
     error
 }
