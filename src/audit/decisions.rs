@@ -128,7 +128,7 @@ impl Decisions {
 
     /// Collects the relationships by which `proof` holds, from the resource to the subject.
     fn follow(&self, proof: &Proof, path: &mut Vec<PathStep>) {
-        for step in proof.steps.iter().filter(|step| !step.excluded) {
+        for step in proof.steps.iter().filter(|step| !step.is_excluded()) {
             let verdicts = [step.tuple.as_ref().map(|it| it.verdict), step.proof.as_ref().map(|it| it.verdict)];
             if verdicts.into_iter().flatten().any(|verdict| verdict != Verdict::True) {
                 continue;

@@ -1,12 +1,12 @@
 //! Converts between the messages of the protocols and the types of the product: relationships, contexts of caveats,
-//! errors and zookies. Nodes and edges both use it, so that they answer the same.
+//! proofs, errors and zookies. Nodes and edges both use it, so that they answer the same.
 
 mod checks;
 mod enforcement_point;
 mod errors;
 mod json;
 mod lookups;
-mod redaction;
+mod proofs;
 mod relationships;
 mod suspensions;
 mod zookie;
@@ -17,7 +17,7 @@ pub use enforcement_point::{from_questions, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use lookups::{from_found_resource, from_found_subject, to_resource_question, to_subject_question};
-pub use redaction::{redact_check, redact_checks, redact_pair};
+pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
 pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,

@@ -21,6 +21,7 @@ const SERVICES: &[&str] = &[
     "quorate/v1/edge.proto",
     "quorate/v1/key.proto",
     "quorate/v1/history.proto",
+    "quorate/v1/proof.proto",
     "quorate/v1/schema.proto",
     "quorate/v1/shadow.proto",
     "quorate/v1/store.proto",

@@ -189,6 +189,26 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
         assert!(all.out.contains(foreign), "{all:?}");
         assert!(part.code == Some(0) && part.out.contains(own) && !part.out.contains(foreign), "{part:?}");
     }
+    // Both forms of a proof are redacted. Only a request that asks for the typed one gets it.
+    let question = json!({
+        "resource": { "objectType": "document", "objectId": "a" },
+        "permission": "view",
+        "subject": { "object": { "objectType": "user", "objectId": "tom" } },
+        "withTracing": true,
+    });
+    let (_, trace) = http(&gateway, &docs, "/v1/permissions/check", &question);
+    assert!(trace.contains("#member at ") && trace.contains("; not shown to this key"), "{trace}");
+    assert!(!trace.contains("member@user:tom") && !trace.contains("quorateExplanation"), "{trace}");
+    let answer = ureq::post(format!("http://{gateway}/v1/permissions/check"))
+        .header("authorization", format!("Bearer {docs}"))
+        .header("content-type", "application/json")
+        .header("grpc-metadata-x-quorate-proof", "typed")
+        .send(question.to_string());
+    let typed = answer.expect("it answers").body_mut().read_to_string().expect("text");
+    let typed: Value = serde_json::from_str(&typed).expect("JSON");
+    let group = &typed["debugTrace"]["quorateExplanation"]["root"]["steps"][0]["proof"]["steps"][0]["proof"];
+    assert_eq!((&group["verdict"], &group["redacted"]), (&json!("VERDICT_TRUE"), &json!(true)), "{typed}");
+    assert!(group["steps"] == json!([]) && typed["debugTrace"]["check"].is_null(), "{typed}");
     for words in ["subject suspend TYPE:a --reason test", "subject resume TYPE:a", "relationship log TYPE:a"] {
         let allowed = with(&docs, &words.replace("TYPE", "document")).await;
         let refused = with(&docs, &words.replace("TYPE", "payment")).await;

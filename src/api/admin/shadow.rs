@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_convert::{redact_pair, to_check_items};
+use quorate_convert::{ProofForm, ProofRecipient, to_check_items};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
@@ -85,8 +85,10 @@ impl SchemaShadowService for Shadows {
         request: Request<wire::ListShadowDifferencesRequest>,
     ) -> Result<Response<wire::ListShadowDifferencesResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        let binding = binding(&request);
+        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let differences = self.services.shadow_differences(call).await.map_err(to_status)?;
-        let differences = differences.into_iter().map(|difference| from_difference(0, difference)).collect();
+        let differences = differences.into_iter().map(|difference| from_difference(0, difference, recipient)).collect();
         Ok(Response::new(wire::ListShadowDifferencesResponse { differences }))
     }
 
@@ -96,18 +98,15 @@ impl SchemaShadowService for Shadows {
     ) -> Result<Response<wire::CheckUnderSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
+        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let wire::CheckUnderSchemaRequest { schema, consistency, items } = request.into_inner();
         let other = to_other(schema).map_err(to_status)?;
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let items = to_check_items(call.language, &items).map_err(to_status)?;
         require_checks(&binding, &items).map_err(to_status)?;
         let compared = self.services.compare_checks(call, &consistency, other, items).await.map_err(to_status)?;
-        let differences = compared.differences.into_iter().map(|(at, difference)| from_difference(at, difference));
-        let differences = differences.map(|difference| wire::SchemaDifference {
-            answered: difference.answered.map(|pair| redact_pair(pair, &binding)),
-            tried: difference.tried.map(|pair| redact_pair(pair, &binding)),
-            ..difference
-        });
+        let differences =
+            compared.differences.into_iter().map(|(at, difference)| from_difference(at, difference, recipient));
         Ok(Response::new(wire::CheckUnderSchemaResponse {
             differences: differences.collect(),
             unanswered: u32::try_from(compared.unanswered).unwrap_or(u32::MAX),
@@ -152,12 +151,12 @@ fn from_count(DifferenceCount { object_type, permission, would, checks }: Differ
     wire::ShadowCount { object_type, permission, would: from_would(would).into(), checks }
 }
 
-fn from_difference(position: usize, difference: Difference) -> wire::SchemaDifference {
+fn from_difference(position: usize, difference: Difference, recipient: ProofRecipient<'_>) -> wire::SchemaDifference {
     let Difference { would, item, answered, tried, zookie } = difference;
     wire::SchemaDifference {
         would: from_would(would).into(),
-        answered: Some(from_answered(&item, answered)),
-        tried: Some(from_answered(&item, tried)),
+        answered: Some(from_answered(&item, answered, recipient)),
+        tried: Some(from_answered(&item, tried, recipient)),
         zookie: zookie.encode(),
         position: u32::try_from(position).unwrap_or(u32::MAX),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use http::{Extensions, HeaderMap, HeaderName};
-use quorate_convert::{redact_check, redact_checks, to_check_item, to_check_items};
+use quorate_convert::{ProofForm, ProofRecipient, to_check_item, to_check_items};
 use quorate_core::model::Error;
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{Explain, QuestionState, Services};
@@ -136,6 +136,7 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
+        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let headers: &HeaderMap = request.metadata().as_ref();
         let asked_by_header = headers.contains_key(&TRACE_HEADER);
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
@@ -152,7 +153,7 @@ impl PermissionsService for Permissions {
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
         let answer = self.services.check(call, state, question, explain).await.map_err(to_status)?;
         let raised = answer.raised.clone();
-        Ok(respond(redact_check(convert::from_check(answer), &binding), raised.as_ref()))
+        Ok(respond(convert::from_check(answer, recipient), raised.as_ref()))
     }
 
     async fn expand_permission_tree(
@@ -246,6 +247,7 @@ impl PermissionsService for Permissions {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let request = request.into_inner();
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
         let questions = to_check_items(call.language, &request.items).map_err(to_status)?;
@@ -255,7 +257,7 @@ impl PermissionsService for Permissions {
         let explain = Explain::from(request.with_tracing);
         let answer = self.services.check_bulk(call, state, questions, explain).await.map_err(to_status)?;
         let raised = answer.raised.clone();
-        Ok(respond(redact_checks(convert::from_bulk_check(request.items, answer), &binding), raised.as_ref()))
+        Ok(respond(convert::from_bulk_check(request.items, answer, recipient), raised.as_ref()))
     }
 }
 

@@ -1,9 +1,10 @@
 //! `quorate permission check`.
 
-use quorate_convert::to_decision;
+use quorate_convert::{ProofForm, to_decision};
 use serde_json::json;
 
 use super::explain;
+use super::proof_tree::ProofTree;
 use crate::cli::call_error::CallError;
 use crate::cli::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::consistency::ConsistencyArgs;
@@ -15,9 +16,7 @@ use crate::cli::relationship_syntax::{
 };
 use crate::model::{Decision, ObjectRef, RelationName, SubjectRef};
 use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::{
-    CheckDebugTrace, CheckPermissionRequest, ComputablePermissionsRequest, PartialCaveatInfo,
-};
+use crate::wire::authzed::v1::{CheckPermissionRequest, ComputablePermissionsRequest, PartialCaveatInfo};
 use crate::wire::quorate::v1::ContentChangeCheckRequest;
 
 const EXAMPLES: &str = "\
@@ -82,14 +81,15 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
         with_tracing: args.explain,
     };
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let answer = match cluster.read(async |node| node.permissions().check_permission(request.clone()).await).await {
+    let request = || ProofForm::Typed.request(request.clone());
+    let answer = match cluster.read(async |node| node.permissions().check_permission(request()).await).await {
         Ok(answer) => answer,
         Err(error) => return Err(explained(&cluster, &args, error).await),
     };
     let decided = decision(answer.permissionship(), answer.partial_caveat_info.as_ref())?;
     let zookie = answer.checked_at.unwrap_or_default().token;
-    let trace = answer.debug_trace.and_then(|debug| debug.check);
-    print(connection, &decided, &zookie, trace.as_ref())
+    let proof = answer.debug_trace.as_ref().and_then(explain::proof_in);
+    print(connection, &decided, &zookie, proof.as_ref())
 }
 
 /// Uses a separate call: neither the node's settings nor the request can make it less than fully consistent.
@@ -132,13 +132,13 @@ fn print(
     connection: &ConnectionArgs,
     decided: &Decision,
     zookie: &str,
-    trace: Option<&CheckDebugTrace>,
+    proof: Option<&ProofTree>,
 ) -> Result<Exit, Failure> {
     if connection.json {
         let mut object = to_json(decided);
         object.insert("zookie".to_owned(), json!(zookie));
-        if let Some(trace) = trace {
-            object.insert("explanation".to_owned(), explain::to_json(trace));
+        if let Some(proof) = proof {
+            object.insert("explanation".to_owned(), explain::to_json(proof));
         }
         let mut object = serde_json::Value::Object(object);
         if let Some(past) = connection.past() {
@@ -146,7 +146,7 @@ fn print(
         }
         print_line(object)?;
     } else {
-        let explained = trace.map(|trace| format!("\n{}", explain::to_text(trace))).unwrap_or_default();
+        let explained = proof.map(|proof| format!("\n{}", explain::to_text(proof))).unwrap_or_default();
         print_line(format_args!("{}\nzookie: {zookie}{explained}", to_text(decided)))?;
     }
     Ok(if *decided == Decision::Allowed { Exit::Done } else { Exit::Denied })

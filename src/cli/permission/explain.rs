@@ -1,153 +1,116 @@
-//! Explains the answer to a check as indented text or as JSON, from the trace that the server sends with it.
+//! Explains the answer to a check as indented text or as JSON, from the proof that the server sends with the answer.
 
 use std::fmt::Write as _;
 
+use quorate_convert::{ProofOutline, typed_explanation};
 use serde_json::{Value, json};
 
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::caveat_eval_info::Result as CaveatResult;
-use crate::wire::authzed::v1::check_debug_trace::{Permissionship, Resolution};
-use crate::wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace};
+use super::legacy_trace;
+use super::proof_tree::{ProofTree, ReasonKind};
+use crate::wire::authzed::v1::DebugInformation;
+use crate::wire::quorate::v1::Verdict;
 
-/// The maximum depth that is shown, so that a deeper trace cannot overflow the stack.
-const MAX_DEPTH: usize = 400;
-/// The server's note on the right side of an exclusion.
-const EXCLUDES: &str = "excludes";
-
-fn word(trace: &CheckDebugTrace) -> &'static str {
-    let caveat = trace.caveat_evaluation_info.as_ref().map(CaveatEvalInfo::result);
-    match (trace.result(), caveat) {
-        (Permissionship::HasPermission, _) => "yes",
-        (Permissionship::NoPermission, _) => "no",
-        (Permissionship::ConditionalPermission, Some(CaveatResult::True)) => "yes",
-        (Permissionship::ConditionalPermission, Some(CaveatResult::False)) => "no",
-        (Permissionship::ConditionalPermission | Permissionship::Unspecified, _) => "?",
+/// The proof in an answer, in whichever form the server has sent it.
+pub(in crate::cli) fn proof_in(debug: &DebugInformation) -> Option<ProofTree> {
+    match typed_explanation(debug) {
+        Some(explanation) => ProofOutline::from_explanation(&explanation).as_ref().map(ProofTree::from_outline),
+        None => debug.check.as_ref().map(legacy_trace::to_proof_tree),
     }
 }
 
-/// The server's notes on the relationships behind a step. They follow the name of its product.
-fn notes(trace: &CheckDebugTrace) -> Vec<&str> {
-    let notes = trace.source.split_once(':').map_or("", |(_, notes)| notes);
-    notes.split("; ").filter(|note| !note.is_empty()).collect()
-}
-
-fn condition(info: &CaveatEvalInfo) -> String {
-    let mut text = format!("if {}", info.expression);
-    match info.result() {
-        CaveatResult::True => text.push_str(": true"),
-        CaveatResult::False => text.push_str(": false"),
-        CaveatResult::MissingSomeContext => {
-            let missing = info.partial_caveat_info.as_ref().map(|info| info.missing_required_context.join(", "));
-            text.push_str(": needs ");
-            text.push_str(&missing.unwrap_or_default());
-        }
-        CaveatResult::Unevaluated | CaveatResult::Unspecified => {}
-    }
-    text
-}
-
-fn below(trace: &CheckDebugTrace) -> &[CheckDebugTrace] {
-    match &trace.resolution {
-        Some(Resolution::SubProblems(problems)) => &problems.traces,
-        Some(Resolution::WasCachedResult(_)) | None => &[],
+fn word(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::True => "yes",
+        Verdict::False => "no",
+        Verdict::Open | Verdict::Unspecified => "?",
     }
 }
 
-fn name(trace: &CheckDebugTrace) -> String {
-    let resource = trace.resource.clone().unwrap_or_default();
-    format!("{}:{}#{}", resource.object_type, resource.object_id, trace.permission)
-}
-
-/// The notes on the relationships and the comparisons that lead to a yes, or to a maybe, from the resource to the subject.
-pub(super) fn granting(trace: &CheckDebugTrace) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut open = vec![trace];
-    while let Some(step) = open.pop() {
-        let notes = notes(step);
-        if word(step) != "no" && !notes.contains(&EXCLUDES) {
-            let counts = |note: &&str| !["(expired)", ": false)", "shown before"].iter().any(|end| note.ends_with(end));
-            found.extend(notes.into_iter().filter(counts));
-            open.extend(below(step).iter().rev());
-        }
-    }
-    found
-}
-
-/// Formats the trace with a line for each step and each relationship, indented by depth.
-pub(in crate::cli) fn to_text(trace: &CheckDebugTrace) -> String {
+/// Formats the proof with a line for each step and each relationship, indented by depth.
+pub(in crate::cli) fn to_text(proof: &ProofTree) -> String {
     let mut text = String::new();
-    draw(trace, 0, &mut text);
+    draw(proof, 0, &mut text);
     text.truncate(text.trim_end().len());
     text
 }
 
-fn draw(trace: &CheckDebugTrace, depth: usize, text: &mut String) {
+fn draw(proof: &ProofTree, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
-    // Writing to a string cannot fail.
-    let answer = word(trace);
-    let notes = notes(trace);
-    let excludes = match answer {
-        _ if !notes.contains(&EXCLUDES) => "",
-        "yes" => " (denies)",
-        "no" => " (would deny)",
-        _ => " (may deny)",
+    let excludes = match proof.verdict {
+        _ if !proof.excludes() => "",
+        Verdict::True => " (denies)",
+        Verdict::False => " (would deny)",
+        Verdict::Open | Verdict::Unspecified => " (may deny)",
     };
-    let _ = writeln!(text, "{indent}{answer:<3} {}{excludes}", name(trace));
-    let caveat = trace.caveat_evaluation_info.as_ref().map(condition);
-    for note in notes.into_iter().filter(|note| *note != EXCLUDES).map(plain_values::shown_in_line).chain(caveat) {
-        let _ = writeln!(text, "{indent}      {note}");
+    // Writing to a string cannot fail.
+    let _ = writeln!(text, "{indent}{:<3} {}{excludes}", word(proof.verdict), proof.question);
+    let reasons = proof.reasons.iter().filter(|reason| reason.kind != ReasonKind::Excludes);
+    for line in reasons.map(|reason| &reason.plain_text).chain(&proof.condition) {
+        let _ = writeln!(text, "{indent}      {line}");
     }
-    if depth < MAX_DEPTH {
-        below(trace).iter().for_each(|step| draw(step, depth + 1, text));
-    }
+    proof.steps.iter().for_each(|step| draw(step, depth + 1, text));
 }
 
-/// Converts the trace to JSON.
-pub(in crate::cli) fn to_json(trace: &CheckDebugTrace) -> Value {
-    nest(trace, 0)
-}
-
-fn nest(trace: &CheckDebugTrace, depth: usize) -> Value {
-    let steps = if depth < MAX_DEPTH { below(trace) } else { &[] };
+/// Converts the proof to JSON.
+pub(in crate::cli) fn to_json(proof: &ProofTree) -> Value {
     json!({
-        "question": name(trace),
-        "answer": word(trace),
-        "because": notes(trace),
-        "condition": trace.caveat_evaluation_info.as_ref().map(condition),
-        "steps": steps.iter().map(|step| nest(step, depth + 1)).collect::<Vec<_>>(),
+        "question": proof.question,
+        "answer": word(proof.verdict),
+        "because": proof.reasons.iter().map(|reason| &reason.text).collect::<Vec<_>>(),
+        "condition": proof.condition,
+        "steps": proof.steps.iter().map(to_json).collect::<Vec<_>>(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::wire::authzed::v1::check_debug_trace::SubProblems;
-    use crate::wire::authzed::v1::{ObjectReference, PartialCaveatInfo};
+    use quorate_convert::{ProofForm, ProofRecipient};
 
-    fn trace(id: &str, result: Permissionship, source: &str, steps: Vec<CheckDebugTrace>) -> CheckDebugTrace {
-        CheckDebugTrace {
-            resource: Some(ObjectReference { object_type: "doc".into(), object_id: id.into() }),
-            permission: "view".into(),
-            result: result.into(),
-            source: source.into(),
-            resolution: Some(Resolution::SubProblems(SubProblems { traces: steps })),
-            ..CheckDebugTrace::default()
-        }
+    use super::*;
+    use crate::cli::relationship_syntax::{object_to_wire, parse_object, parse_relationship, subject_to_wire};
+    use crate::model::KeyBinding;
+    use crate::wire::authzed::v1::Relationship;
+    use crate::wire::quorate::v1::{Explanation, Proof, ProofCondition, ProofStep, RelationshipProof};
+
+    fn proof(resource: &str, verdict: Verdict, steps: Vec<ProofStep>) -> Proof {
+        let resource = Some(object_to_wire(&parse_object(resource).expect("valid")));
+        Proof { resource, permission: "view".into(), verdict: verdict.into(), steps, ..Proof::default() }
+    }
+
+    fn leaf(text: &str, expired: bool) -> ProofStep {
+        let key = parse_relationship(text).expect("valid");
+        let relationship = Some(Relationship {
+            resource: Some(object_to_wire(&key.resource)),
+            relation: key.relation.to_string(),
+            subject: Some(subject_to_wire(&key.subject)),
+            ..Relationship::default()
+        });
+        let examined = RelationshipProof { relationship, written_at: 7, expired, ..RelationshipProof::default() };
+        ProofStep { relationship: Some(examined), ..ProofStep::default() }
+    }
+
+    /// The proof as the command line reads it, which must be the same from both forms.
+    fn received(root: Proof) -> ProofTree {
+        let explanation = Explanation { root: Some(root), ..Explanation::default() };
+        let [typed, legacy] = [ProofForm::Typed, ProofForm::Trace].map(|form| {
+            let recipient = ProofRecipient { binding: &KeyBinding::default(), form };
+            proof_in(&recipient.debug_information(explanation.clone(), String::new())).expect("given")
+        });
+        assert_eq!(typed, legacy);
+        typed
+    }
+
+    fn excluded(proof: Proof, step: ProofStep) -> ProofStep {
+        ProofStep { exclusions: 1, proof: Some(proof), ..step }
     }
 
     #[test]
-    fn a_trace_is_drawn_as_a_tree() {
-        let info = CaveatEvalInfo {
-            expression: "a && b".into(),
-            result: CaveatResult::MissingSomeContext.into(),
-            partial_caveat_info: Some(PartialCaveatInfo { missing_required_context: vec!["a".into(), "b".into()] }),
-            ..CaveatEvalInfo::default()
-        };
-        let leaf = trace("b", Permissionship::NoPermission, "quorate:excludes", Vec::new());
-        let middle =
-            trace("c", Permissionship::HasPermission, "quorate:doc:c#viewer@user:u at 7; excludes", vec![leaf]);
-        let mut root = trace("a", Permissionship::ConditionalPermission, "quorate:", vec![middle]);
-        root.caveat_evaluation_info = Some(info);
+    fn a_proof_is_drawn_as_a_tree() {
+        let last = excluded(proof("doc:b", Verdict::False, Vec::new()), ProofStep::default());
+        let middle = excluded(proof("doc:c", Verdict::True, vec![last]), leaf("doc:c#viewer@user:u", false));
+        let missing = vec!["a".into(), "b".into()];
+        let condition = Some(ProofCondition { expression: "a && b".into(), missing, ..ProofCondition::default() });
+        let root = received(Proof { condition, ..proof("doc:a", Verdict::Open, vec![middle]) });
         let expected = [
             "?   doc:a#view",
             "      if a && b: needs a, b",
@@ -157,7 +120,20 @@ mod tests {
         ];
         assert_eq!(to_text(&root), expected.join("\n"));
         let json = to_json(&root);
-        assert_eq!(json["steps"][0]["because"][0], "doc:c#viewer@user:u at 7");
+        assert_eq!(json["steps"][0]["because"], json!(["doc:c#viewer@user:u at 7", "excludes"]));
         assert_eq!(json["steps"][0]["steps"][0]["answer"], "no");
+    }
+
+    #[test]
+    fn only_relationships_that_count_grant_and_values_are_plain_in_text() {
+        let banned = proof("doc:b", Verdict::Open, vec![leaf("doc:b#banned@user:u", false)]);
+        let attribute = "doc:a#unit@string:R=26D";
+        let steps =
+            vec![leaf("doc:a#viewer@user:u", true), leaf(attribute, false), excluded(banned, ProofStep::default())];
+        let root = received(proof("doc:a", Verdict::Open, steps));
+        assert!(to_text(&root).contains(r#"doc:a#unit@string:"R&D" at 7"#), "{root:?}");
+        let kinds: Vec<ReasonKind> = root.granting_reasons().into_iter().map(|reason| reason.kind).collect();
+        let granting = ReasonKind::Relationship(parse_relationship(attribute).expect("valid"));
+        assert_eq!(kinds, [ReasonKind::Irrelevant, granting]);
     }
 }

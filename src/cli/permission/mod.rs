@@ -2,7 +2,8 @@
 
 pub(super) use check::{decision, to_json as decision_to_json, to_text as decision_to_text};
 use clap::Subcommand;
-pub(super) use explain::{to_json as trace_to_json, to_text as trace_to_text};
+pub(super) use explain::{proof_in, to_json as proof_to_json, to_text as proof_to_text};
+pub(super) use proof_tree::ProofTree;
 use prost_types::Struct;
 
 use super::connection::ConnectionArgs;
@@ -15,7 +16,9 @@ mod bulk;
 mod check;
 mod expand;
 mod explain;
+mod legacy_trace;
 mod lookup;
+mod proof_tree;
 mod review;
 mod review_report;
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use prost_types::Struct;
+use quorate_convert::ProofForm;
 
 use super::lookup::MissingContext;
+use super::proof_tree::{ProofTree, ReasonKind};
 use super::review_report::{self, Grant, ReportFormat};
 use super::{ContextArgs, explain};
 use crate::caveat::ValueType;
@@ -17,9 +19,7 @@ use crate::cli::connection::{Connection, ConnectionArgs};
 use crate::cli::consistency::{ConsistencyArgs, exactly};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::relationship::{only, read_log};
-use crate::cli::relationship_syntax::{
-    object_to_wire, parse_object, parse_relation, parse_relationship, parse_subject, subject_to_wire,
-};
+use crate::cli::relationship_syntax::{object_to_wire, parse_object, parse_relation, parse_subject, subject_to_wire};
 use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey};
 use crate::wire::authzed::v1::{
     CheckPermissionRequest, Consistency, LookupResourcesRequest, LookupSubjectsRequest, ObjectReference,
@@ -232,15 +232,17 @@ impl Review {
             context: self.context.clone(),
             with_tracing: true,
         };
-        let answer = self.cluster.read(async |node| node.permissions().check_permission(request.clone()).await).await?;
-        let trace = answer.debug_trace.and_then(|debug| debug.check).unwrap_or_default();
-        for note in explain::granting(&trace) {
-            match note.split_once(" at ").and_then(|(relationship, _)| parse_relationship(relationship).ok()) {
-                Some(key) => {
+        let request = || ProofForm::Typed.request(request.clone());
+        let answer = self.cluster.read(async |node| node.permissions().check_permission(request()).await).await?;
+        let proof = answer.debug_trace.as_ref().and_then(explain::proof_in);
+        for reason in proof.map(ProofTree::granting_reasons).unwrap_or_default() {
+            match reason.kind {
+                ReasonKind::Relationship(key) => {
                     let logged = self.logged(key).await?.filter(|logged| !grant.through.contains(logged));
                     grant.through.extend(logged);
                 }
-                None => grant.notes.push(note.to_owned()),
+                ReasonKind::Remark => grant.notes.push(reason.text),
+                ReasonKind::Excludes | ReasonKind::Irrelevant => {}
             }
         }
         Ok(grant)

@@ -71,14 +71,23 @@ pub struct Proof {
 /// A reason in a proof: a relationship, a further relation or permission, a relationship that leads to one, or a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// Whether it is on the right side of an exclusion.
-    pub excluded: bool,
+    /// The number of exclusions in the permission that have the step on their right side. In the proof of an allowed
+    /// permission, every step with none holds.
+    pub exclusions: u32,
     /// The relationship.
     pub tuple: Option<TupleProof>,
     /// The relation or permission: of the same object, or of the one that the relationship leads to.
     pub proof: Option<Proof>,
     /// The call. The relationships of its attributes are the steps before it.
     pub call: Option<CallProof>,
+}
+
+impl Step {
+    /// Whether the step counts against the permission if it holds: what is excluded from an exclusion grants again.
+    #[must_use]
+    pub fn is_excluded(&self) -> bool {
+        self.exclusions % 2 == 1
+    }
 }
 
 /// A call that was evaluated.

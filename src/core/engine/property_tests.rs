@@ -275,8 +275,7 @@ fn judge(
 }
 
 /// An explanation exists if an answer does, says the same, and never shows an allowed node to depend on itself.
-fn judge_explanation(
-    schema: &Schema,
+fn verify_explanation(
     item: &CheckItem,
     result: &Result<CheckOutcome, CheckError>,
     explained: &Result<(CheckOutcome, Explanation), CheckError>,
@@ -296,31 +295,12 @@ fn judge_explanation(
     if outcome.decision != plain.decision || explanation.root.verdict != verdict {
         return Err(format!("{outcome:?}, not {plain:?}"));
     }
-    if explanation.truncated { Ok(()) } else { grounded(schema, &explanation.root, &item.subject, &mut Vec::new()) }
-}
-
-/// Whether `rewrite` has a part like `a - ((b - c) - d)`. If `d` holds, its proof shows that `b - c` does too: there, `c` is
-/// excluded twice, and need not hold.
-fn may_show_what_fails(rewrite: &Rewrite, is_excluded: bool, is_in_excluded_base: bool) -> bool {
-    if let Rewrite::Exclusion(left, right) = rewrite {
-        is_in_excluded_base
-            || may_show_what_fails(left, is_excluded, is_excluded)
-            || may_show_what_fails(right, true, false)
-    } else if let Rewrite::Union(operands) | Rewrite::Intersection(operands) = rewrite {
-        operands.iter().any(|operand| may_show_what_fails(operand, is_excluded, is_in_excluded_base))
-    } else {
-        false
-    }
+    if explanation.truncated { Ok(()) } else { grounded(&explanation.root, &item.subject, &mut Vec::new()) }
 }
 
 /// Whether every path of an allowed proof ends at a relationship that names the subject, or at the subject itself. A
 /// permission may depend on what is written to it.
-fn grounded(
-    schema: &Schema,
-    proof: &Proof,
-    subject: &SubjectRef,
-    path: &mut Vec<(ObjectMember, bool)>,
-) -> Result<(), String> {
+fn grounded(proof: &Proof, subject: &SubjectRef, path: &mut Vec<(ObjectMember, bool)>) -> Result<(), String> {
     let spot = ((proof.resource.clone(), proof.permission.clone()), proof.is_relation);
     let itself = subject.object == proof.resource && subject.relation.as_ref() == Some(&proof.permission);
     if proof.verdict != Verdict::True || itself {
@@ -339,8 +319,6 @@ fn grounded(
     let is_value = |step: &Step| {
         step.tuple.as_ref().is_some_and(|it| ValueType::of_name(it.key.subject.object.object_type.as_str()).is_some())
     };
-    let member = schema.member(proof.resource.object_type.as_str(), proof.permission.as_str());
-    let may_fail = matches!(member, Some(Member::Permission(it)) if may_show_what_fails(&it.rewrite, false, false));
     let fails = |step: &Step| {
         step.call.as_ref().is_some_and(|it| it.verdict != Verdict::True)
             || step.tuple.as_ref().is_some_and(|it| it.verdict != Verdict::True)
@@ -351,7 +329,10 @@ fn grounded(
                     .as_ref()
                     .is_some_and(|it| it.key.subject.object.object_type != subject.object.object_type))
     };
-    for step in proof.steps.iter().filter(|step| !(step.excluded || is_value(step) || (may_fail && fails(step)))) {
+    // Every step outside of exclusions must hold. A step that is excluded twice need not, like `c` in `a - ((b - c) - d)`,
+    // but is followed if it does.
+    let is_support = |step: &Step| step.exclusions == 0 || !(step.is_excluded() || fails(step));
+    for step in proof.steps.iter().filter(|step| is_support(step) && !is_value(step)) {
         if let Some(call) = step.call.as_ref().filter(|call| call.verdict != Verdict::True) {
             return Err(format!("{call:?} does not hold"));
         }
@@ -361,7 +342,7 @@ fn grounded(
                 return Err(format!("{tuple:?} names somebody else"));
             }
             (_, Some(below)) if below.verdict != Verdict::True => return Err(format!("{below:?} is not allowed")),
-            (_, Some(below)) => grounded(schema, below, subject, path)?,
+            (_, Some(below)) => grounded(below, subject, path)?,
             (_, None) => {}
         }
     }
@@ -408,8 +389,7 @@ pub(super) fn compare(
             &budget,
             ExplanationLimits { nodes: 10_000, bytes: 1 << 20 },
         );
-        judge_explanation(&schema.schema, item, &result, &explained)
-            .map_err(|error| format!("{item:?}, explained: {error}"))?;
+        verify_explanation(item, &result, &explained).map_err(|error| format!("{item:?}, explained: {error}"))?;
     }
     // Both contexts in one request, with each question before and after the others.
     let of_both =

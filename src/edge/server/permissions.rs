@@ -7,8 +7,8 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use quorate_convert::{
-    Zookie, from_decision, from_found_resource, from_found_subject, from_missing, from_object, from_subject,
-    redact_check, redact_checks, to_check_item, to_check_items, to_decision, to_resource_question, to_rpc_status,
+    ProofForm, ProofRecipient, Zookie, from_decision, from_found_resource, from_found_subject, from_missing,
+    from_object, from_subject, to_check_item, to_check_items, to_decision, to_resource_question, to_rpc_status,
     to_status, to_subject_question,
 };
 use quorate_core::engine::FoundResource;
@@ -117,6 +117,7 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let headers: &HeaderMap = request.metadata().as_ref();
         let is_traced = headers.contains_key(&TRACE_HEADER);
+        let form = ProofForm::from_metadata(request.metadata());
         let mut request = self.message(request)?;
         request.with_tracing |= is_traced;
         let resource = request.resource.take();
@@ -143,20 +144,25 @@ impl PermissionsService for Permissions {
         };
         (request.resource, request.subject) = (Some(from_object(&item.resource)), Some(from_subject(&item.subject)));
         request.consistency = afresh(request.consistency);
-        let ask = self.shared.forward(why, request, |channel, request| {
+        let recipient = ProofRecipient { binding: &binding, form };
+        let upstream_form = recipient.upstream_form();
+        let ask = self.shared.forward(why, request, move |channel, request| {
+            let request = upstream_form.request::<CheckPermissionRequest>(request);
             async move { node(channel).check_permission(request).await }.boxed()
         });
         // Boxed: the future of every check has room for all that is not, and few are forwarded.
-        let answer = Box::pin(ask).await?;
+        let mut answer = Box::pin(ask).await?;
         let decision = to_decision(answer.permissionship(), answer.partial_caveat_info.as_ref());
         note_forwarded([(&item, decision.as_ref())], token_text(answer.checked_at.as_ref()));
-        Ok(Response::new(redact_check(answer, &binding)))
+        answer.debug_trace = answer.debug_trace.map(|debug| recipient.relay(debug));
+        Ok(Response::new(answer))
     }
 
     async fn check_bulk_permissions(
         &self,
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
+        let form = ProofForm::from_metadata(request.metadata());
         let mut request = self.message(request)?;
         if request.items.len() > limits::CHECKS_PER_BULK {
             let message = format!("{} checks at once; the limit is {}", request.items.len(), limits::CHECKS_PER_BULK);
@@ -178,16 +184,24 @@ impl PermissionsService for Permissions {
         request.consistency = afresh(request.consistency);
         let recorded = self.shared.audit_log().map(|_| to_check_items(self.shared.language(), &request.items));
         let recorded = recorded.transpose().map_err(to_status)?;
-        let ask = self.shared.forward(why, request, |channel, request| {
+        let recipient = ProofRecipient { binding: &binding, form };
+        let upstream_form = recipient.upstream_form();
+        let ask = self.shared.forward(why, request, move |channel, request| {
+            let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
             async move { node(channel).check_bulk_permissions(request).await }.boxed()
         });
-        let answer = ask.await?;
+        let mut answer = ask.await?;
         if let Some(items) = recorded {
             let decisions: Vec<Option<Decision>> = answer.pairs.iter().map(decision_of).collect();
             let decided = items.iter().zip(decisions.iter().map(Option::as_ref));
             note_forwarded(decided, token_text(answer.checked_at.as_ref()));
         }
-        Ok(Response::new(redact_checks(answer, &binding)))
+        for pair in &mut answer.pairs {
+            if let Some(PairResponse::Item(item)) = &mut pair.response {
+                item.debug_trace = item.debug_trace.take().map(|debug| recipient.relay(debug));
+            }
+        }
+        Ok(Response::new(answer))
     }
 
     async fn lookup_resources(

@@ -84,6 +84,14 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
         ];
         let ran = run(&words, SETTLE_LIMIT).await;
         assert_eq!((ran.out.contains(stored[0]), ran.out.contains(stored[1])), (true, shows_members), "{ran:?}");
+
+        // A client of SpiceDB gets a trace, which the edge makes from the typed proof if the key is bound.
+        let items = vec![check_item(document)];
+        let bulk = CheckBulkPermissionsRequest { items, with_tracing: true, ..Default::default() };
+        let answer = Client::with_key(&edge.address, Some(key)).permissions.check_bulk_permissions(bulk).await;
+        let trace = format!("{:?}", answer.expect("it may").into_inner());
+        let shown = [stored[0], stored[1], "not shown to this key"].map(|text| trace.contains(text));
+        assert_eq!(shown, [true, shows_members, !shows_members], "{trace}");
     }
 
     let listed =

@@ -1,22 +1,33 @@
 //! Checks: from decisions to messages.
 
-use quorate_convert::{from_context, from_decision, from_missing, from_object, from_subject, to_rpc_status};
+use quorate_convert::{
+    ProofRecipient, from_context, from_decision, from_explanation, from_missing, from_object, from_subject,
+    to_rpc_status,
+};
 use quorate_core::model::Error;
-use quorate_service::{BulkCheckAnswer, CheckAnswer, CheckItem, ItemAnswer};
+use quorate_service::{BulkCheckAnswer, CheckAnswer, CheckItem, Explained, ItemAnswer};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::quorate::v1 as own;
 
 use super::relationships::to_zed_token;
-use super::traces::to_debug_information;
+
+/// What `recipient` gets of an explanation.
+fn from_explained(explained: &Explained, recipient: ProofRecipient<'_>) -> wire::DebugInformation {
+    let explanation = from_explanation(&explained.explanation, &explained.subject, explained.took);
+    recipient.debug_information(explanation, explained.schema.to_string())
+}
 
 /// The answer to a check.
-pub(in crate::authzed) fn from_check(answer: CheckAnswer) -> wire::CheckPermissionResponse {
+pub(in crate::authzed) fn from_check(
+    answer: CheckAnswer,
+    recipient: ProofRecipient<'_>,
+) -> wire::CheckPermissionResponse {
     wire::CheckPermissionResponse {
         checked_at: Some(to_zed_token(answer.zookie)),
         permissionship: from_decision(&answer.answer.decision).into(),
         partial_caveat_info: from_missing(&answer.answer.decision),
-        debug_trace: answer.answer.explained.map(|explained| to_debug_information(*explained)),
+        debug_trace: answer.answer.explained.map(|explained| from_explained(&explained, recipient)),
         optional_expires_at: None,
     }
 }
@@ -30,36 +41,41 @@ pub(crate) fn from_content_change(answer: &CheckAnswer) -> own::ContentChangeChe
     }
 }
 
-fn from_item_answer(answer: Result<ItemAnswer, Error>) -> PairResponse {
+fn from_item_answer(answer: Result<ItemAnswer, Error>, recipient: ProofRecipient<'_>) -> PairResponse {
     match answer {
         Ok(answer) => PairResponse::Item(wire::CheckBulkPermissionsResponseItem {
             permissionship: from_decision(&answer.decision).into(),
             partial_caveat_info: from_missing(&answer.decision),
-            debug_trace: answer.explained.map(|explained| to_debug_information(*explained)),
+            debug_trace: answer.explained.map(|explained| from_explained(&explained, recipient)),
         }),
         Err(error) => PairResponse::Error(to_rpc_status(error)),
     }
 }
 
 /// One question with its answer.
-pub(crate) fn from_answered(item: &CheckItem, answer: Result<ItemAnswer, Error>) -> wire::CheckBulkPermissionsPair {
+pub(crate) fn from_answered(
+    item: &CheckItem,
+    answer: Result<ItemAnswer, Error>,
+    recipient: ProofRecipient<'_>,
+) -> wire::CheckBulkPermissionsPair {
     let request = wire::CheckBulkPermissionsRequestItem {
         resource: Some(from_object(&item.resource)),
         permission: item.permission.to_string(),
         subject: Some(from_subject(&item.subject)),
         context: (!item.context.is_empty()).then(|| from_context(&item.context)),
     };
-    wire::CheckBulkPermissionsPair { request: Some(request), response: Some(from_item_answer(answer)) }
+    wire::CheckBulkPermissionsPair { request: Some(request), response: Some(from_item_answer(answer, recipient)) }
 }
 
 /// The answer to many checks, each beside its question.
 pub(in crate::authzed) fn from_bulk_check(
     items: Vec<wire::CheckBulkPermissionsRequestItem>,
     answer: BulkCheckAnswer,
+    recipient: ProofRecipient<'_>,
 ) -> wire::CheckBulkPermissionsResponse {
     let to_pair = |(item, answer): (_, Result<ItemAnswer, _>)| wire::CheckBulkPermissionsPair {
         request: Some(item),
-        response: Some(from_item_answer(answer)),
+        response: Some(from_item_answer(answer, recipient)),
     };
     wire::CheckBulkPermissionsResponse {
         checked_at: Some(to_zed_token(answer.zookie)),
@@ -70,7 +86,8 @@ pub(in crate::authzed) fn from_bulk_check(
 #[cfg(test)]
 mod tests {
     use quorate_consistency::Zookie;
-    use quorate_core::model::{Decision, ErrorCode, Revision, StoreId};
+    use quorate_convert::ProofForm;
+    use quorate_core::model::{Decision, ErrorCode, KeyBinding, Revision, StoreId};
     use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 
     use super::*;
@@ -79,13 +96,14 @@ mod tests {
 
     #[test]
     fn a_conditional_decision_says_what_it_lacks() {
+        let recipient = ProofRecipient { binding: &KeyBinding::default(), form: ProofForm::Trace };
         let missing = vec!["one".to_owned(), "two".to_owned()];
         let answer =
             |decision| CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie: ZOOKIE, raised: None };
-        let response = from_check(answer(Decision::Conditional { missing: missing.clone() }));
+        let response = from_check(answer(Decision::Conditional { missing: missing.clone() }), recipient);
         assert_eq!(response.permissionship(), Permissionship::ConditionalPermission);
         assert_eq!(response.partial_caveat_info.expect("given").missing_required_context, missing);
-        let response = from_check(answer(Decision::Allowed));
+        let response = from_check(answer(Decision::Allowed), recipient);
         assert_eq!((response.permissionship(), response.partial_caveat_info), (Permissionship::HasPermission, None));
     }
 
@@ -96,7 +114,8 @@ mod tests {
         let no_such = Err(Error::new(ErrorCode::UnknownRelation, "no such"));
         let answers = vec![answered(Decision::Allowed), no_such, answered(Decision::Denied)];
         let answer = BulkCheckAnswer { answers, zookie: ZOOKIE, raised: None };
-        let pairs = from_bulk_check(vec![item("first"), item("second"), item("third")], answer).pairs;
+        let recipient = ProofRecipient { binding: &KeyBinding::default(), form: ProofForm::Trace };
+        let pairs = from_bulk_check(vec![item("first"), item("second"), item("third")], answer, recipient).pairs;
         let shown: Vec<_> = pairs
             .into_iter()
             .map(|pair| {

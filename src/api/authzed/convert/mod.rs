@@ -6,7 +6,6 @@ mod filters;
 mod lookups;
 mod reflection;
 mod relationships;
-mod traces;
 mod watch;
 
 pub(crate) use checks::{from_answered, from_content_change};

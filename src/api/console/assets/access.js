@@ -7,7 +7,7 @@ import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, questionForm,
 import { linkTo } from "./link.js";
 import { objectLink, objectOf, subjectOf, typeOf } from "./names.js";
 import { nothing, paged } from "./pager.js";
-import { proofTree, suspension } from "./proof.js";
+import { explanationOf, proofTree, suspension } from "./proof.js";
 
 /** Subjects come without a cursor, so there are no pages of them. */
 const MAX_SUBJECTS = 1000;
@@ -26,12 +26,13 @@ async function way(question, zookie, name, signal) {
   // A wildcard cannot be checked. An id that no relationship names has just what everybody has.
   const subject = isEverybody ? question.subject.replace(/\*$/, `anybody-${crypto.getRandomValues(new Uint32Array(2)).join("")}`) : question.subject;
   const answer = await checkRow({ ...question, subject }, zookie, signal);
-  const [when, trace] = [whenOf(question), answer.debugTrace?.check];
+  const when = whenOf(question);
+  const explanation = explanationOf(answer);
   const isDenied = decisionOf(answer).tone === "bad";
   return [
     isDenied && h("p", { class: "notice warn" }, "Denied by now, ", stateText(answer.checkedAt), "."),
-    suspension(trace),
-    trace && proofTree(trace, { when, isWay: !isDenied }),
+    suspension(explanation),
+    explanation && proofTree(explanation, { when, isWay: !isDenied }),
     h(
       "p",
       { class: "chips" },
@@ -98,7 +99,7 @@ async function objects(values, { signal }) {
     // The list of a suspended subject is empty, too. Only an explanation says so, which may be about any object.
     none: async () => {
       const answer = await check({ ...values, resource: `${type}:any` }, signal).catch(() => undefined);
-      return suspension(answer?.debugTrace?.check) || nothing(`${subject} has ${permission} on no ${type}.`);
+      return suspension(explanationOf(answer)) || nothing(`${subject} has ${permission} on no ${type}.`);
     },
   });
 }

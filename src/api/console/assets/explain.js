@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { askAt, contextOf, namesOf, questionForm, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { objectOf, subjectOf, typeOf } from "./names.js";
-import { proofTree, suspension } from "./proof.js";
+import { TYPED_PROOF, explanationOf, proofTree, suspension } from "./proof.js";
 import { indexOf } from "./zookie.js";
 
 const ANSWERS = {
@@ -13,10 +13,10 @@ const ANSWERS = {
   PERMISSIONSHIP_CONDITIONAL_PERMISSION: { tone: "warn", word: "Conditional" },
 };
 
-/** Makes the check that the values of a form name, with its trace; `more` are further members of the request. */
+/** Makes the check that the values of a form name, with its explanation; `more` are further members of the request. */
 export async function check(values, signal, more = {}) {
   const question = { resource: objectOf(values.resource, "resource"), permission: values.permission, subject: subjectOf(values.subject) };
-  return askAt(values, "/v1/permissions/check", { ...question, withTracing: true, ...contextOf(values.context), ...more }, { signal });
+  return askAt(values, "/v1/permissions/check", { ...question, withTracing: true, ...contextOf(values.context), ...more }, { signal, headers: TYPED_PROOF });
 }
 
 export const decisionOf = (answer) => ANSWERS[answer.permissionship] ?? { tone: "warn", word: "Unknown answer; treat it as denied" };
@@ -53,10 +53,10 @@ async function answer(values, { signal, controls }) {
   const missing = answered.partialCaveatInfo?.missingRequiredContext ?? [];
   const token = answered.checkedAt?.token ?? "";
   const index = indexOf(token);
-  const trace = answered.debugTrace?.check;
+  const explanation = explanationOf(answered);
   return [
     h("div", { class: `answer ${tone}`, role: "status", "data-answer": word }, h("strong", {}, word), index && h("span", {}, `at index ${index}`)),
-    suspension(trace),
+    suspension(explanation),
     missing.length > 0 &&
       h(
         "div",
@@ -66,8 +66,8 @@ async function answer(values, { signal, controls }) {
         h("button", { type: "button", class: "quiet", onclick: () => addContext(controls.context, missing) }, "Add them to the context"),
       ),
     h("div", { class: "beside" }, h("p", { class: "token" }, h("span", { class: "label" }, "Zookie"), h("code", {}, token)), lists(values)),
-    trace && h("h2", {}, "Reasons"),
-    trace && proofTree(trace, { when: whenOf(values) }),
+    explanation && h("h2", {}, "Reasons"),
+    explanation && proofTree(explanation, { when: whenOf(values) }),
   ];
 }
 

@@ -1,85 +1,91 @@
-// The explanation of a check as a tree, from the trace in its answer.
+// The explanation of a check as a tree, from the `quorate.v1.Explanation` in its answer.
 
 import { h } from "./dom.js";
-import { linked } from "./names.js";
+import { linked, objectText, relationshipText, subjectText } from "./names.js";
 
-const DEEPEST = 400;
 const GLYPHS = { yes: "✓", no: "✕", open: "?" };
 const WORDS = { yes: "holds", no: "does not hold", open: "depends on missing values" };
+const OUTCOMES = { VERDICT_TRUE: "yes", VERDICT_FALSE: "no" };
+const RESULTS = { CAVEAT_RESULT_TRUE: "true", CAVEAT_RESULT_FALSE: "false", CAVEAT_RESULT_FAILED: "failed" };
+const REDACTED = "not shown to this key";
 
-/** The result of a step: yes, no, or open. If caveats were involved, the trace has their result. */
-function outcome(trace) {
-  switch (trace.result) {
-    case "PERMISSIONSHIP_HAS_PERMISSION":
-      return "yes";
-    case "PERMISSIONSHIP_NO_PERMISSION":
-      return "no";
-    default:
-      switch (trace.caveatEvaluationInfo?.result) {
-        case "RESULT_TRUE":
-          return "yes";
-        case "RESULT_FALSE":
-          return "no";
-        default:
-          return "open";
-      }
-  }
+/** The header with which a request for a trace gets an explanation instead. */
+export const TYPED_PROOF = { "grpc-metadata-x-quorate-proof": "typed" };
+
+/** The explanation in the answer to a check. */
+export const explanationOf = (answer) => answer?.debugTrace?.quorateExplanation;
+
+/** The result of a proof: yes, no, or open. */
+const outcome = (proof) => OUTCOMES[proof.verdict] ?? "open";
+
+const isExcluded = (step) => step.exclusions % 2 === 1;
+
+/** The notice that the subject of an explanation is suspended, if it is. */
+export function suspension(explanation) {
+  if (!explanation?.suspendedAt) return undefined;
+  const time = new Date(explanation.suspendedAt).toISOString().slice(0, 19);
+  const since = `${subjectText(explanation.subject)} is suspended since ${time}Z (index ${explanation.suspendedIndex})`;
+  return h("p", { class: "notice bad suspended" }, `${since}. Every question about it is denied, whatever its relationships say. Who suspended it and why: `, h("code", {}, "quorate subject list"));
 }
 
-/** The relationships behind a step, and other notes; they stand after the name of the product. */
-function notes(trace) {
-  const source = trace.source ?? "";
-  const colon = source.indexOf(":");
-  return colon < 0 ? [] : source.slice(colon + 1).split("; ").filter(Boolean);
+/** The result of a caveat or call in words; undefined if nothing was evaluated. */
+const resultText = ({ result, missing }) => (result === "CAVEAT_RESULT_MISSING" ? `needs ${missing.join(", ")}` : RESULTS[result]);
+
+const remark = (text) => h("li", { class: "quiet" }, text);
+
+function relationshipNote(examined, when) {
+  const { relationship, writtenAt, expired } = examined;
+  const caveat = relationship.optionalCaveat;
+  const rest = `${expired ? " (expired)" : ""}${caveat ? ` (${caveat.caveatName}: ${resultText(examined)})` : ""}`;
+  return h("li", {}, linked(relationshipText(relationship), when), h("span", { class: "tag", title: "log index of the write" }, `at ${writtenAt}`), rest && h("span", { class: "quiet" }, rest));
 }
 
-const SUSPENDED = /^\S+ is suspended since /;
-
-/** The notice that the subject of a trace is suspended, if it is. */
-export function suspension(trace) {
-  const since = trace && notes(trace).find((text) => SUSPENDED.test(text));
-  return since && h("p", { class: "notice bad suspended" }, `${since}. Every question about it is denied, whatever its relationships say. Who suspended it and why: `, h("code", {}, "quorate subject list"));
+function callNote(step) {
+  const { call } = step;
+  const result = resultText(call) ?? `unknown, so it counts as ${call.verdict === "VERDICT_TRUE"}`;
+  const verb = ["CAVEAT_RESULT_MISSING", "CAVEAT_RESULT_FAILED"].includes(call.result) ? "" : " is";
+  const values = call.values.length > 0 ? ` (${call.values.join(", ")})` : "";
+  return h("li", { class: "call" }, h("code", {}, `${isExcluded(step) ? "unless " : ""}${call.call}`), h("span", { class: "quiet" }, `${verb} ${result}${values}`));
 }
 
-function note(text, when) {
-  const [, relationship, index, rest] = /^(\S+) at (\d+)(.*)$/.exec(text) ?? [];
-  const [, call, result] = /^(\S.*?): ((?:true|false|unknown|needs|failed)\b.*)$/s.exec(text) ?? [];
-  if (!relationship) return call ? h("li", { class: "call" }, h("code", {}, call), h("span", { class: "quiet" }, ` is ${result}`.replace(/^ is (needs|failed)/, " $1"))) : h("li", { class: "quiet" }, text);
-  return h("li", {}, linked(relationship, when), h("span", { class: "tag", title: "log index of the write" }, `at ${index}`), rest && h("span", { class: "quiet" }, rest));
-}
+/** The items for a step, apart from the proof that it leads to. */
+const notes = (step, when) => [step.relationship && relationshipNote(step.relationship, when), step.redacted && remark(REDACTED), step.call && callNote(step)];
 
-function condition(info) {
-  const missing = info.partialCaveatInfo?.missingRequiredContext ?? [];
-  const context = info.context && Object.keys(info.context).length > 0 ? JSON.stringify(info.context) : "";
+function conditionLine({ name, expression, context, missing }, came) {
+  const values = context && Object.keys(context).length > 0 ? JSON.stringify(context) : "";
   return h(
     "div",
     { class: "condition" },
-    h("span", { class: "label" }, "if ", info.caveatName && h("b", {}, info.caveatName)),
-    h("code", {}, info.expression),
-    context && h("span", { class: "quiet" }, "with ", h("code", {}, context)),
-    missing.length > 0 && h("span", { class: "tag open" }, `needs ${missing.join(", ")}`),
+    h("span", { class: "label" }, "if ", name && h("b", {}, name)),
+    h("code", {}, expression),
+    values && h("span", { class: "quiet" }, "with ", h("code", {}, values)),
+    came === "open" && missing.length > 0 && h("span", { class: "tag open" }, `needs ${missing.join(", ")}`),
   );
 }
 
-/** A condition that a step only passes on is shown only at its origin. */
+/** A condition that a proof only passes on is shown only at its origin. */
 const sameCondition = (one, other) => Boolean(one) && one.expression === other.expression && JSON.stringify(one.context) === JSON.stringify(other.context);
 
-function step(trace, depth, options) {
-  const came = outcome(trace);
-  const resource = trace.resource ?? { objectType: "", objectId: "" };
-  const below = (depth < DEEPEST ? (trace.subProblems?.traces ?? []) : []).filter((one) => !options.isWay || outcome(one) !== "no");
-  const said = notes(trace).filter((text) => text !== "excludes");
-  const info = trace.caveatEvaluationInfo;
-  const excludes = notes(trace).includes("excludes");
-  const name = [h("span", { class: `glyph ${came}`, role: "img", "aria-label": WORDS[came] }, GLYPHS[came]), h("code", { class: "question" }, `${resource.objectType}:${resource.objectId}`, h("wbr"), h("b", {}, `#${trace.permission}`)), excludes && h("span", { class: came === "no" ? "tag" : "tag no" }, came === "no" ? "would deny" : "denies")];
+/** The proof that `step` leads to; `lastNote` follows its own notes. */
+function branch(step, options, lastNote) {
+  const { proof } = step;
+  const { condition } = proof;
+  const came = outcome(proof);
+  const below = proof.steps.filter((one) => one.proof && (!options.isWay || outcome(one.proof) !== "no"));
+  const own = [step, ...proof.steps.filter((one) => !one.proof)].flatMap((one) => notes(one, options.when));
+  const said = [...own, proof.shownBefore && remark("shown before"), proof.redacted && remark(REDACTED), lastNote].filter(Boolean);
+  const name = [h("span", { class: `glyph ${came}`, role: "img", "aria-label": WORDS[came] }, GLYPHS[came]), h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)), isExcluded(step) && h("span", { class: came === "no" ? "tag" : "tag no" }, came === "no" ? "would deny" : "denies")];
   const body = [
-    said.length > 0 && h("ul", { class: "notes" }, said.map((text) => note(text, options.when))),
-    info && (below.some((one) => sameCondition(one.caveatEvaluationInfo, info)) ? undefined : condition(info)),
-    below.length > 0 && h("ul", { class: "steps" }, below.map((one) => h("li", {}, step(one, depth + 1, options)))),
+    said.length > 0 && h("ul", { class: "notes" }, said),
+    condition && !below.some((one) => sameCondition(one.proof.condition, condition)) && conditionLine(condition, came),
+    below.length > 0 && h("ul", { class: "steps" }, below.map((one) => h("li", {}, branch(one, options)))),
   ].filter(Boolean);
   if (body.length === 0) return h("div", { class: `step leaf ${came}` }, name);
   return h("details", { class: `step ${came}`, open: true }, h("summary", {}, name), body);
 }
 
 /** The tree; with `isWay`, without the steps that do not hold. Its links lead to the state that `when` names. */
-export const proofTree = (trace, options = {}) => h("div", { class: "proof" }, step(trace, 0, options));
+export function proofTree({ root, truncated, suspendedAt }, options = {}) {
+  const lastNote = suspendedAt ? remark("the subject is suspended") : truncated && remark("omitted, since the whole trace is too large");
+  return h("div", { class: "proof" }, branch({ proof: root }, options, lastNote));
+}

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_convert::ProofForm;
+
 use super::differences::print;
 use crate::api::from_json_text;
 use crate::cli::connection::ConnectionArgs;
@@ -70,7 +72,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
             consistency: Some(consistency),
             items: part.iter().map(|(_, item)| item.clone()).collect(),
         };
-        let answer = cluster.read(async |node| node.schema_shadows().check_under_schema(request.clone()).await).await?;
+        let request = || ProofForm::Typed.request(request.clone());
+        let answer = cluster.read(async |node| node.schema_shadows().check_under_schema(request()).await).await?;
         for difference in &answer.differences {
             let line = part.get(difference.position as usize).map(|(line, _)| *line);
             print(&mut output, difference, line, connection.json)?;

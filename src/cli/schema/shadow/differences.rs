@@ -1,17 +1,20 @@
 //! `quorate schema shadow differences`, and the format of a difference: the check, and both answers with their
 //! explanations.
 
+use quorate_convert::ProofForm;
 use serde_json::{Value, json};
 
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{Output, note};
-use crate::cli::permission::{decision, decision_to_json, decision_to_text, trace_to_json, trace_to_text};
+use crate::cli::permission::{
+    ProofTree, decision, decision_to_json, decision_to_text, proof_in, proof_to_json, proof_to_text,
+};
 use crate::cli::relationship_syntax::{wire_object_to_text, wire_subject_to_text};
 use crate::cli::schema::shadow::{NONE, ShadowNodes};
 use crate::model::Decision;
+use crate::wire::authzed::v1::CheckBulkPermissionsPair;
 use crate::wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
-use crate::wire::authzed::v1::{CheckBulkPermissionsPair, CheckDebugTrace};
 use crate::wire::quorate::v1::{ListShadowDifferencesRequest, SchemaDifference, Would};
 
 pub(super) const EXAMPLES: &str = "\
@@ -29,7 +32,8 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let list = |node: crate::cli::connection::NodeClient| async move {
-        node.schema_shadows().list_shadow_differences(ListShadowDifferencesRequest {}).await
+        let request = ProofForm::Typed.request(ListShadowDifferencesRequest {});
+        node.schema_shadows().list_shadow_differences(request).await
     };
     let mut found: Vec<SchemaDifference> =
         nodes.ask(list).await.into_iter().filter_map(|(_, said)| said).flat_map(|said| said.differences).collect();
@@ -68,7 +72,7 @@ fn question(difference: &SchemaDifference) -> String {
 /// The answer under one of the two schemas.
 struct ShadowAnswer {
     answer: Result<Decision, String>,
-    trace: Option<CheckDebugTrace>,
+    trace: Option<ProofTree>,
 }
 
 impl ShadowAnswer {
@@ -76,7 +80,7 @@ impl ShadowAnswer {
         match pair.and_then(|pair| pair.response.as_ref()) {
             Some(Answer::Item(item)) => {
                 let answer = decision(item.permissionship(), item.partial_caveat_info.as_ref());
-                let trace = item.debug_trace.as_ref().and_then(|debug| debug.check.clone());
+                let trace = item.debug_trace.as_ref().and_then(proof_in);
                 Self { answer: answer.map_err(|failure| failure.message().to_owned()), trace }
             }
             Some(Answer::Error(status)) => Self { answer: Err(status.message.clone()), trace: None },
@@ -89,7 +93,7 @@ impl ShadowAnswer {
             Ok(decision) => decision_to_text(decision),
             Err(error) => format!("no answer: {error}"),
         };
-        let trace = self.trace.as_ref().map(trace_to_text).unwrap_or_default();
+        let trace = self.trace.as_ref().map(proof_to_text).unwrap_or_default();
         let trace: String = trace.lines().map(|line| format!("\n    {line}")).collect();
         answer + &trace
     }
@@ -100,7 +104,7 @@ impl ShadowAnswer {
             Err(error) => serde_json::Map::from_iter([("error".to_owned(), json!(error))]),
         };
         if let Some(trace) = &self.trace {
-            object.insert("explanation".to_owned(), trace_to_json(trace));
+            object.insert("explanation".to_owned(), proof_to_json(trace));
         }
         Value::Object(object)
     }

@@ -252,7 +252,7 @@ impl Evaluation<'_> {
         });
         let proof = CallProof { call: call.call.to_string(), values, result, verdict };
         if builder.take_room(proof.to_string().len()) {
-            steps.push(Step { excluded: false, tuple: None, proof: None, call: Some(proof) });
+            steps.push(Step { exclusions: 0, tuple: None, proof: None, call: Some(proof) });
         }
         Ok((steps, condition))
     }
@@ -289,7 +289,7 @@ impl Evaluation<'_> {
                 None => subject.to_string(),
             });
             if builder.take_room(row.tuple.text_bytes()) {
-                steps.push(Step { excluded: false, tuple: Some(self.reader.explain(row)?), proof: None, call: None });
+                steps.push(Step { exclusions: 0, tuple: Some(self.reader.explain(row)?), proof: None, call: None });
             }
         }
         Ok(values)

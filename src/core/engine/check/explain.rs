@@ -234,7 +234,7 @@ impl<'a> Evaluation<'a> {
                     return Ok((Vec::new(), None));
                 };
                 let condition = proof.condition.clone();
-                Ok((vec![Step { excluded: false, tuple: None, proof: Some(proof), call: None }], condition))
+                Ok((vec![Step { exclusions: 0, tuple: None, proof: Some(proof), call: None }], condition))
             }
         }
     }
@@ -302,7 +302,7 @@ impl<'a> Evaluation<'a> {
         }
         let removed = if is_true { Verdict::False } else { self.value_of_expr(right, at)? };
         let (of_right, without) = self.steps_of_expr(right, at, removed, builder)?;
-        steps.extend(of_right.into_iter().map(|step| Step { excluded: !step.excluded, ..step }));
+        steps.extend(of_right.into_iter().map(|step| Step { exclusions: step.exclusions + 1, ..step }));
         let conditions = condition.into_iter().chain(without.map(Condition::negated));
         Ok((steps, Condition::join(conditions, " && ")))
     }
@@ -450,7 +450,7 @@ impl<'a> Evaluation<'a> {
             let own = tuple.caveat.as_ref().filter(|_| !tuple.expired).map(Condition::of);
             shown.conditions.extend(Condition::join(own.into_iter().chain(below), " && "));
         }
-        shown.steps.push(Step { excluded: false, tuple: Some(tuple), proof, call: None });
+        shown.steps.push(Step { exclusions: 0, tuple: Some(tuple), proof, call: None });
         Ok(if show.is_alone() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 

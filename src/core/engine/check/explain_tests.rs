@@ -66,7 +66,7 @@ fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
     text.push('\n');
     for step in &proof.steps {
         let mut depth = depth + 1;
-        let prefix = if step.excluded { "not " } else { "" };
+        let prefix = if step.is_excluded() { "not " } else { "" };
         if let Some(tuple) = &step.tuple {
             let indent = "  ".repeat(depth);
             let mark = self::mark(tuple.verdict);

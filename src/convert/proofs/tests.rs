@@ -1,0 +1,227 @@
+//! Explanations of the engine, in both forms, for keys with and without a binding, from a node and through an edge.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::{
+    CallProof, CaveatProof, CaveatResult, Condition, Explanation, Proof, Step, TupleProof, Verdict,
+};
+use quorate_core::model::{
+    KeyBinding, ObjectRef, RelationName, Revision, SubjectRef, SuspensionStart, TimestampMs, TupleKey, TypeName, limits,
+};
+use quorate_wire::authzed::v1 as wire;
+use quorate_wire::authzed::v1::check_debug_trace::{PermissionType, Permissionship, Resolution};
+
+use super::*;
+
+const FORMS: [ProofForm; 2] = [ProofForm::Trace, ProofForm::Typed];
+
+/// The object and the relation of `type:id#relation`.
+fn userset(text: &str) -> (ObjectRef, RelationName) {
+    let (object, relation) = text.split_once('#').expect("a relation");
+    let (object_type, id) = object.split_once(':').expect("an object");
+    (ObjectRef::new(object_type, id).expect("valid"), RelationName::new(relation).expect("valid"))
+}
+
+fn proof(question: &str, verdict: Verdict, steps: Vec<Step>) -> Proof {
+    let (resource, permission) = userset(question);
+    let is_relation = permission.as_str() != "view";
+    Proof { resource, permission, is_relation, verdict, condition: None, shown_before: false, steps }
+}
+
+fn with_context(proof: Proof, json: &str) -> Proof {
+    let context = CaveatContext::from_json_text(json).expect("valid");
+    let missing = if proof.verdict == Verdict::Open { vec!["inside".into()] } else { Vec::new() };
+    Proof { condition: Some(Condition { name: "here".into(), expression: "inside".into(), context, missing }), ..proof }
+}
+
+fn tuple(text: &str, result: Option<CaveatResult>) -> Option<TupleProof> {
+    let (resource, subject) = text.split_once('@').expect("a subject");
+    let (resource, relation) = userset(resource);
+    let (subject, subject_relation) = subject.split_once('#').unwrap_or((subject, ""));
+    let (subject_type, id) = subject.split_once(':').expect("an object");
+    let subject = SubjectRef::new(subject_type, id, subject_relation).expect("valid");
+    let context = CaveatContext::from_json_text(r#"{"stored":"secret"}"#).expect("valid");
+    Some(TupleProof {
+        key: TupleKey { resource, relation, subject },
+        written_at: Revision::new(17),
+        expires_at: Some(TimestampMs(2500)),
+        expired: false,
+        caveat: result.map(|result| CaveatProof { name: "here".into(), expression: "inside".into(), context, result }),
+        verdict: Verdict::True,
+    })
+}
+
+fn step(tuple: Option<TupleProof>, proof: Option<Proof>) -> Step {
+    Step { exclusions: 0, tuple, proof, call: None }
+}
+
+fn call(text: &str, value: &str, exclusions: u32) -> Step {
+    let result = Some(CaveatResult::False);
+    let call = CallProof { call: text.into(), values: vec![value.into()], result, verdict: Verdict::False };
+    Step { exclusions, tuple: None, proof: None, call: Some(call) }
+}
+
+fn whole(root: Proof) -> Explanation {
+    Explanation { root, truncated: false, suspended: None }
+}
+
+fn bound_to(types: &[&str]) -> KeyBinding {
+    let types = types.iter().map(|name| TypeName::new(name).expect("valid")).collect();
+    KeyBinding::new("the key docs", "read", Some(types), None)
+}
+
+/// What a node answers.
+fn served(explanation: &Explanation, binding: &KeyBinding, form: ProofForm) -> wire::DebugInformation {
+    let subject = SubjectRef::new("user", "b", "").expect("valid");
+    let message = from_explanation(explanation, &subject, Duration::from_millis(1500));
+    ProofRecipient { binding, form }.debug_information(message, "definition user {}".to_owned())
+}
+
+fn below(trace: &wire::CheckDebugTrace) -> &[wire::CheckDebugTrace] {
+    match trace.resolution.as_ref().expect("given") {
+        Resolution::SubProblems(problems) => &problems.traces,
+        Resolution::WasCachedResult(_) => &[],
+    }
+}
+
+/// The sources of all steps, in the order of the tree.
+fn sources(trace: &wire::CheckDebugTrace) -> Vec<String> {
+    std::iter::once(trace.source.clone()).chain(below(trace).iter().flat_map(sources)).collect()
+}
+
+/// The sources that a key with this binding gets. Asserts that neither form has the word `secret`, and that an edge
+/// answers as a node does.
+fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
+    let explanation = whole(root);
+    let unbound = KeyBinding::default();
+    let has_secret = |debug: &wire::DebugInformation| debug.encode_to_vec().windows(6).any(|part| part == b"secret");
+    for form in FORMS {
+        let from_node = served(&explanation, binding, form);
+        assert!(has_secret(&served(&explanation, &unbound, form)) && !has_secret(&from_node), "{from_node:?}");
+        let client = ProofRecipient { binding, form };
+        for edge_key in [&unbound, binding] {
+            assert_eq!(client.relay(served(&explanation, edge_key, client.upstream_form())), from_node);
+        }
+    }
+    sources(&served(&explanation, binding, ProofForm::Trace).check.expect("given"))
+}
+
+#[test]
+fn a_trace_says_what_it_rests_on_and_when_that_was_written() {
+    let leaf = step(tuple("document:a#viewer@user:b", Some(CaveatResult::Missing(vec!["inside".into()]))), None);
+    let friends = proof("user:c#friend", Verdict::False, Vec::new());
+    let led = step(tuple("document:a#viewer@user:c#friend", None), Some(friends));
+    let viewer = with_context(proof("document:a#viewer", Verdict::Open, vec![leaf, led]), r#"{"n":1}"#);
+    let banned = Step { exclusions: 1, ..step(None, Some(proof("document:a#banned", Verdict::True, Vec::new()))) };
+    let root = proof("document:a#view", Verdict::False, vec![step(None, Some(viewer)), banned]);
+    let information = served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::default(), ProofForm::Trace);
+    assert_eq!((information.schema_used.as_str(), &information.quorate_explanation), ("definition user {}", &None));
+    let root = information.check.expect("given");
+    assert_eq!((root.result(), root.permission_type()), (Permissionship::NoPermission, PermissionType::Permission));
+    assert_eq!(root.duration, Some(prost_types::Duration { seconds: 1, nanos: 500_000_000 }));
+    let expected = [
+        "quorate:omitted, since the whole trace is too large",
+        "quorate:document:a#viewer@user:b at 17 (here: needs inside)",
+        "quorate:document:a#viewer@user:c#friend at 17",
+        "quorate:excludes",
+    ];
+    assert_eq!(sources(&root), expected);
+    let [viewer, banned] = below(&root) else { panic!("two steps") };
+    assert_eq!(viewer.result(), Permissionship::ConditionalPermission);
+    assert_eq!(viewer.permission_type(), PermissionType::Relation);
+    assert_eq!(viewer.optional_expires_at.as_ref().map(|at| at.seconds), Some(2));
+    let info = viewer.caveat_evaluation_info.as_ref().expect("hangs on one");
+    assert_eq!(info.result(), wire::caveat_eval_info::Result::MissingSomeContext);
+    assert_eq!(info.partial_caveat_info.as_ref().expect("missing").missing_required_context, ["inside"]);
+    assert!(info.context.as_ref().expect("given").fields.contains_key("n"));
+    assert_eq!(below(viewer)[0].resolution, Some(Resolution::WasCachedResult(false)));
+    assert_eq!([&root, viewer, banned].map(|trace| trace.trace_operation_id.as_str()), ["1", "2", "4"]);
+}
+
+#[test]
+fn suspensions_calls_and_repetitions_have_their_notes() {
+    let steps = vec![call("same(name)", "name is \"a; b\"", 1), call("late()", "now is 3", 2)];
+    let root = Proof { shown_before: true, ..proof("document:a#view", Verdict::False, steps) };
+    let suspended = Some(SuspensionStart { index: Revision::new(9), time: TimestampMs(61_500) });
+    let trace = served(&Explanation { suspended, ..whole(root) }, &KeyBinding::default(), ProofForm::Trace).check;
+    let expected = "quorate:user:b is suspended since 1970-01-01T00:01:01Z (index 9); \
+                    unless same(name): false (name is \"a;\\u0020b\"); late(): false (now is 3); shown before";
+    assert_eq!(trace.expect("given").source, expected);
+}
+
+#[test]
+fn the_deepest_proof_can_be_decoded_whatever_its_context_holds() {
+    for levels in 0..12 {
+        let json = format!(r#"{{"here":1,"deep":{}1{}}}"#, r#"{"a":"#.repeat(levels), "}".repeat(levels));
+        let mut root = with_context(proof("document:a#viewer", Verdict::True, Vec::new()), &json);
+        for _ in 1..limits::EXPLAIN_LEVELS {
+            root = proof("document:a#view", Verdict::True, vec![step(None, Some(root))]);
+        }
+        let explanation = whole(root);
+        assert!(typed_explanation(&served(&explanation, &KeyBinding::default(), ProofForm::Typed)).is_some());
+        let debug_trace = Some(served(&explanation, &KeyBinding::default(), ProofForm::Trace));
+        let item = wire::CheckBulkPermissionsResponseItem { debug_trace, ..Default::default() };
+        let response = wire::check_bulk_permissions_pair::Response::Item(item);
+        let pair = wire::CheckBulkPermissionsPair { response: Some(response), ..Default::default() };
+        let answer = wire::CheckBulkPermissionsResponse { pairs: vec![pair], ..Default::default() };
+        let decoded = wire::CheckBulkPermissionsResponse::decode(answer.encode_to_vec().as_slice());
+        assert_eq!(decoded.as_ref(), Ok(&answer), "{levels}");
+    }
+}
+
+#[test]
+fn attributes_of_the_subject_are_not_shown() {
+    let steps = vec![
+        step(tuple("user:ann#level@string:secret", None), None),
+        step(tuple("record:r#level@int:3", Some(CaveatResult::True)), None),
+        call("same(subject.level, level)", "subject.level is secret, level is 3", 0),
+    ];
+    let expected =
+        "quorate:not shown to this key; record:r#level@int:3 at 17 (here: true); same(subject.level, level): false";
+    assert_eq!(redacted_sources(proof("record:r#view", Verdict::False, steps), &bound_to(&["record"])), [expected]);
+}
+
+#[test]
+fn nothing_of_another_type_is_left() {
+    let conditional = |question, steps| with_context(proof(question, Verdict::True, steps), r#"{"limit":"secret"}"#);
+    let back = proof("document:secret#viewer", Verdict::True, Vec::new());
+    let members = vec![
+        step(tuple("group:eng#member@user:secret", None), None),
+        step(tuple("group:eng#member@document:secret#viewer", None), Some(back)),
+    ];
+    let group = step(tuple("document:a#banned@group:eng#member", None), Some(conditional("group:eng#member", members)));
+    let banned = conditional("document:a#banned", vec![Step { exclusions: 1, ..group }]);
+    // The second mention has no steps, but repeats the condition, with the values of the group's relationships.
+    let again = Proof { shown_before: true, ..conditional("document:a#banned", Vec::new()) };
+    let above_again = conditional("document:a#blocked", vec![step(None, Some(again))]);
+    let root = conditional("document:a#view", vec![step(None, Some(banned)), step(None, Some(above_again))]);
+    let group_notes = "quorate:document:a#banned@group:eng#member at 17; excludes; not shown to this key";
+    let expected = ["quorate:", "quorate:", group_notes, "quorate:", "quorate:shown before"];
+    assert_eq!(redacted_sources(root, &bound_to(&["document"])), expected);
+}
+
+#[test]
+fn of_the_trace_of_an_earlier_node_a_bound_key_gets_only_the_result() {
+    let viewer = proof("document:a#viewer", Verdict::True, vec![step(tuple("document:a#viewer@user:b", None), None)]);
+    let root = with_context(proof("document:a#view", Verdict::True, vec![step(None, Some(viewer))]), r#"{"n":1}"#);
+    let unbound = KeyBinding::default();
+    let earlier = served(&whole(root), &unbound, ProofForm::Trace);
+    for form in FORMS {
+        assert_eq!(ProofRecipient { binding: &unbound, form }.relay(earlier.clone()), earlier);
+        let relayed = ProofRecipient { binding: &bound_to(&["document"]), form }.relay(earlier.clone());
+        let trace = relayed.check.expect("given");
+        assert_eq!(sources(&trace), ["quorate:not shown to this key"]);
+        let info = trace.caveat_evaluation_info.expect("kept");
+        assert_eq!(info.result(), wire::caveat_eval_info::Result::True);
+        assert!(info.context.expect("given").fields.is_empty());
+    }
+}
+
+#[test]
+fn a_form_is_read_as_it_was_asked_for() {
+    for form in FORMS {
+        assert_eq!(ProofForm::from_metadata(form.request(wire::ReadSchemaRequest {}).metadata()), form);
+    }
+}
