@@ -147,7 +147,7 @@ impl AwaitEnforcement {
             return response;
         }
         // Even if the wait fails, the write took effect.
-        let enforcement = services.enforced(call, zookie).await.unwrap_or_default();
+        let enforcement = services.enforcement.enforced(call, zookie).await.unwrap_or_default();
         let metadata = response.metadata_mut();
         let word = if enforcement.enforced { "true" } else { "false" };
         metadata.insert(IS_ENFORCED, MetadataValue::from_static(word));
@@ -312,7 +312,7 @@ mod tests {
     #[tokio::test]
     async fn an_answer_says_whether_it_is_enforced_only_where_that_was_asked() {
         let (_, services) = TestNode::start();
-        let written = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let written = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         for (value, expected) in [(None, Ok(None)), (Some("enforced"), Ok(Some("true"))), (Some("true"), Err(()))] {
             let mut metadata = MetadataMap::new();
             if let Some(value) = value {

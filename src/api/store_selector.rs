@@ -110,7 +110,7 @@ async fn look(
 ) -> Result<StoreRecord, Error> {
     match (named, bound) {
         (None, None) => Ok(StoreRecord::of_default()),
-        (Some(named), None) => services.find_store(&named, deadline).await,
+        (Some(named), None) => services.stores.find_store(&named, deadline).await,
         (named, Some(bound)) => within(services, deadline, named, bound).await,
     }
 }
@@ -126,10 +126,10 @@ async fn within(
     const OTHERS: &str = "the key is not bound to the store that the request names";
     let named = match (named, bound) {
         (Some(named), _) => named,
-        (None, [only]) => return services.find_store(only, deadline).await,
+        (None, [only]) => return services.stores.find_store(only, deadline).await,
         (None, _) => return Err(Error::new(ErrorCode::InvalidArgument, SEVERAL)),
     };
-    match services.find_store(&named, deadline).await {
+    match services.stores.find_store(&named, deadline).await {
         // The key may be bound to the store's name and the request have its id, or the reverse.
         Ok(found) if bound.iter().any(|one| found.is_called(one)) => Ok(found),
         Err(error) if error.code != ErrorCode::UnknownStore || bound.contains(&named) => Err(error),
@@ -195,7 +195,7 @@ mod tests {
         let mut ids = Vec::new();
         for name in ["one", "two"] {
             let name = StoreName::new(name).expect("valid");
-            let created = services.create_store(call(), name, Language::Spicedb).await.expect("a new name");
+            let created = services.stores.create_store(call(), name, Language::Spicedb).await.expect("a new name");
             ids.push(created.store.ulid.to_string());
         }
         let one = ids[0].as_str();

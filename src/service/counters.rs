@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Counter, CounterName, Error, ErrorCode, IdempotencyKey, SubjectRelationFilter, TimestampMs, TupleFilter, TupleKey,
@@ -15,11 +16,10 @@ use quorate_raft::{ChangeCounter, CounterRefusal, ProposalResult};
 use quorate_runtime::clock::monotonic;
 use quorate_storage::store::ReadView;
 
-use crate::idempotency::{Precheck, keyed};
-use crate::read_context::ReadContext;
+use crate::backend::{Backend, Precheck, ReadContext, keyed};
 use crate::request_digest::RepeatableWrite;
 use crate::tuples::validation;
-use crate::{Call, Services, WriteReceipt};
+use crate::{Call, WriteReceipt};
 
 /// Rows that are read at once, whether they match or not.
 const PIECE_ROWS: usize = 50_000;
@@ -38,27 +38,38 @@ pub enum Count {
     },
 }
 
-impl Services {
+/// Registers counters, and counts their tuples.
+pub struct CounterService {
+    backend: Arc<Backend>,
+}
+
+impl CounterService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Registers a counter of what matches `filter`.
-    pub async fn register_counter(
+    pub fn register_counter(
         &self,
         call: Call,
         name: CounterName,
         filter: TupleFilter,
         key: Option<IdempotencyKey>,
-    ) -> Result<WriteReceipt, Error> {
-        validation::check_filter_shape(&filter)?;
-        self.change_counter(call, name, Some(filter), key).await
+    ) -> BoxFuture<'_, Result<WriteReceipt, Error>> {
+        Box::pin(async move {
+            validation::check_filter_shape(&filter)?;
+            self.change_counter(call, name, Some(filter), key).await
+        })
     }
 
     /// Removes a counter.
-    pub async fn unregister_counter(
+    pub fn unregister_counter(
         &self,
         call: Call,
         name: CounterName,
         key: Option<IdempotencyKey>,
-    ) -> Result<WriteReceipt, Error> {
-        self.change_counter(call, name, None, key).await
+    ) -> BoxFuture<'_, Result<WriteReceipt, Error>> {
+        Box::pin(async move { self.change_counter(call, name, None, key).await })
     }
 
     async fn change_counter(
@@ -80,9 +91,9 @@ impl Services {
             ChangeCounter { store: call.store, name, filter, request }
         };
         let ProposalResult { revision, repeated, outcome } =
-            self.settle(call, request.as_ref(), judged, change).await?;
+            self.backend.settle(call, request.as_ref(), judged, change).await?;
         match outcome {
-            Ok(()) => self.written(call.store, revision, repeated),
+            Ok(()) => self.backend.written(call.store, revision, repeated),
             Err(CounterRefusal::Exists) => Err(counter_exists(&name, &filter.unwrap_or_default())),
             Err(CounterRefusal::Unknown) => Err(unknown_counter(&name)),
             Err(CounterRefusal::TooMany { limit }) => {
@@ -94,41 +105,44 @@ impl Services {
 
     /// Refuses names that the latest schema does not define: they are most likely misspelt.
     async fn judge_filter(&self, call: Call, filter: &TupleFilter) -> Result<Precheck<()>, Error> {
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
         let filter = filter.clone();
         let judge = move || Ok(read_context.schema()?.schema().check_filter(&filter).into());
-        self.pool.run(call.deadline, judge).await
+        self.backend.pool.run(call.deadline, judge).await
     }
 
     /// Counts the relationships that match the counter's filter, in the latest state.
-    pub async fn count_tuples(&self, call: Call, name: CounterName) -> Result<Count, Error> {
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        let ReadContext { view, zookie, now, .. } = read_context;
-        let counters = {
-            let view = Arc::clone(&view);
-            self.pool.run(call.deadline, move || Ok(view.metadata().counters()?)).await?
-        };
-        let filter = filter_of(counters, &name)?;
-        // Leaves time to answer that counting is still under way.
-        let until = call.deadline - reserve(call.deadline);
-        let mut tuples = 0;
-        let mut after = None;
-        loop {
-            if monotonic() >= until {
-                return Ok(Count::StillCounting);
+    pub fn count_tuples(&self, call: Call, name: CounterName) -> BoxFuture<'_, Result<Count, Error>> {
+        Box::pin(async move {
+            let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let ReadContext { view, zookie, now, .. } = read_context;
+            let counters = {
+                let view = Arc::clone(&view);
+                self.backend.pool.run(call.deadline, move || Ok(view.metadata().counters()?)).await?
+            };
+            let filter = filter_of(counters, &name)?;
+            // Leaves time to answer that counting is still under way.
+            let until = call.deadline - reserve(call.deadline);
+            let mut tuples = 0;
+            let mut after = None;
+            loop {
+                if monotonic() >= until {
+                    return Ok(Count::StillCounting);
+                }
+                let view = Arc::clone(&view);
+                let filter = filter.clone();
+                let piece = self
+                    .backend
+                    .pool
+                    .run(call.deadline, move || piece(view.as_ref(), &filter, after.as_ref(), now, PIECE_ROWS))
+                    .await?;
+                tuples += piece.live;
+                after = piece.last;
+                if after.is_none() {
+                    return Ok(Count::Counted { tuples, zookie });
+                }
             }
-            let view = Arc::clone(&view);
-            let filter = filter.clone();
-            let piece = self
-                .pool
-                .run(call.deadline, move || piece(view.as_ref(), &filter, after.as_ref(), now, PIECE_ROWS))
-                .await?;
-            tuples += piece.live;
-            after = piece.last;
-            if after.is_none() {
-                return Ok(Count::Counted { tuples, zookie });
-            }
-        }
+        })
     }
 }
 
@@ -210,43 +224,47 @@ mod tests {
     #[tokio::test]
     async fn a_counter_counts_what_matches_until_it_is_unregistered() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = ["document:a#viewer@user:a", "document:b#viewer@user:a", "group:g#member@user:a"];
         let updates = updates.map(|text| update(UpdateKind::Touch, text)).to_vec();
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
 
         let code = |result: Result<WriteReceipt, Error>| result.expect_err("refused").code;
-        let register = |counter: &str, filter| services.register_counter(call(), name(counter), filter, None);
+        let register = |counter: &str, filter| services.counters.register_counter(call(), name(counter), filter, None);
         register("documents", of_type("document")).await.expect("new");
         assert_eq!(code(register("documents", of_type("group")).await), ErrorCode::CounterExists);
         assert_eq!(code(register("others", of_type("folder")).await), ErrorCode::UnknownDefinition);
         assert_eq!(code(register("others", TupleFilter::default()).await), ErrorCode::InvalidFilter);
 
-        let Ok(Count::Counted { tuples, zookie }) = services.count_tuples(call(), name("documents")).await else {
+        let Ok(Count::Counted { tuples, zookie }) = services.counters.count_tuples(call(), name("documents")).await
+        else {
             panic!("there is all the time in the world");
         };
         assert_eq!(tuples, 2);
-        assert_eq!(zookie, services.read_schema(call()).await.expect("written").zookie, "the latest state");
+        assert_eq!(zookie, services.schemas.read_schema(call()).await.expect("written").zookie, "the latest state");
 
         let gone = Call { deadline: Instant::now(), ..call() };
-        let late = services.count_tuples(gone, name("documents")).await;
+        let late = services.counters.count_tuples(gone, name("documents")).await;
         assert!(!matches!(late, Ok(Count::Counted { .. })), "{late:?}");
 
-        services.unregister_counter(call(), name("documents"), None).await.expect("registered");
-        assert_eq!(code(services.unregister_counter(call(), name("documents"), None).await), ErrorCode::UnknownCounter);
-        let count = services.count_tuples(call(), name("documents")).await;
+        services.counters.unregister_counter(call(), name("documents"), None).await.expect("registered");
+        assert_eq!(
+            code(services.counters.unregister_counter(call(), name("documents"), None).await),
+            ErrorCode::UnknownCounter
+        );
+        let count = services.counters.count_tuples(call(), name("documents")).await;
         assert_eq!(count.expect_err("forgotten").code, ErrorCode::UnknownCounter);
     }
 
     #[tokio::test]
     async fn a_count_in_pieces_misses_nothing() {
         let (node, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let texts: Vec<_> = (0..5).map(|n| format!("document:d{n}#viewer@user:a")).collect();
         let updates = texts.iter().map(|text| update(UpdateKind::Touch, text)).collect();
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
         let exactly = Requirement::AtExactSnapshot(node.applied());
-        let view = services.read_context(call(), exactly).await.expect("there").view;
+        let view = services.backend.read_context(call(), exactly).await.expect("there").view;
         let mut after = None;
         let mut found = 0;
         for _ in 0..10 {

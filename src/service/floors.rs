@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Floor, Floors, Revision, TypeName, limits};
 use quorate_raft::{FloorRefusal, SetFloors};
 
-use crate::idempotency::settled;
-use crate::{Call, Services};
+use crate::Call;
+use crate::backend::{Backend, settled};
 
 /// The floors in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,41 +20,54 @@ pub struct FloorsAnswer {
     pub zookie: Zookie,
 }
 
-impl Services {
+/// Reads and replaces floors.
+pub struct FloorService {
+    backend: Arc<Backend>,
+}
+
+impl FloorService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// The latest floors.
-    pub async fn read_floors(&self, call: Call) -> Result<FloorsAnswer, Error> {
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        let floors = self.views()?.floors(read_context.store);
-        // They may have been set after the view was taken.
-        let zookie = self.zookie(read_context.store, read_context.view.revision().max(floors.version))?;
-        Ok(FloorsAnswer { floors, zookie })
+    pub fn read_floors(&self, call: Call) -> BoxFuture<'_, Result<FloorsAnswer, Error>> {
+        Box::pin(async move {
+            let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let floors = self.backend.views()?.floors(read_context.store);
+            // They may have been set after the view was taken.
+            let zookie = self.backend.zookie(read_context.store, read_context.view.revision().max(floors.version))?;
+            Ok(FloorsAnswer { floors, zookie })
+        })
     }
 
     /// Replaces the floors by `floors`, if `version` is still the active one. The zookie names the first state under
     /// them; its revision is their version.
-    pub async fn set_floors(
+    pub fn set_floors(
         &self,
         call: Call,
         version: Revision,
         floors: BTreeMap<TypeName, Floor>,
-    ) -> Result<Zookie, Error> {
-        check(&floors)?;
-        let set = SetFloors { store: call.store, replaces: version, floors };
-        let set = settled::<SetFloors>(self.propose(call, set.into()).await?)?;
-        match set.outcome {
-            Ok(()) => Ok(self.written(call.store, set.revision, set.repeated)?.zookie),
-            Err(FloorRefusal::Changed { current }) => {
-                let message = format!(
-                    "the floors were not changed: their version is {current}, but the change is based on {version}; read \
-                     them again, and repeat the change"
-                );
-                Err(Error::new(ErrorCode::Conflict, message).with("current_version", current))
+    ) -> BoxFuture<'_, Result<Zookie, Error>> {
+        Box::pin(async move {
+            check(&floors)?;
+            let set = SetFloors { store: call.store, replaces: version, floors };
+            let set = settled::<SetFloors>(self.backend.propose(call, set.into()).await?)?;
+            match set.outcome {
+                Ok(()) => Ok(self.backend.written(call.store, set.revision, set.repeated)?.zookie),
+                Err(FloorRefusal::Changed { current }) => {
+                    let message = format!(
+                        "the floors were not changed: their version is {current}, but the change is based on {version}; read \
+                         them again, and repeat the change"
+                    );
+                    Err(Error::new(ErrorCode::Conflict, message).with("current_version", current))
+                }
+                Err(FloorRefusal::TooMany { limit }) => {
+                    let message = format!("the floors were not changed: the limit for all stores together is {limit}");
+                    Err(Error::new(ErrorCode::ResourceExhausted, message))
+                }
             }
-            Err(FloorRefusal::TooMany { limit }) => {
-                let message = format!("the floors were not changed: the limit for all stores together is {limit}");
-                Err(Error::new(ErrorCode::ResourceExhausted, message))
-            }
-        }
+        })
     }
 }
 

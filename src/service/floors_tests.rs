@@ -49,9 +49,10 @@ fn filter(resource_type: Option<&str>) -> TupleFilter {
 
 async fn with_tuple() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let updates = ["document:a#viewer@user:b", "document:a#viewer@user:c"].map(|it| update(UpdateKind::Touch, it));
     services
+        .tuples
         .write_tuples(call(), WriteTuples { updates: updates.into(), ..WriteTuples::default() })
         .await
         .expect("valid");
@@ -59,8 +60,8 @@ async fn with_tuple() -> (Arc<TestNode>, Arc<Services>) {
 }
 
 async fn set(services: &Services, of: &[(&str, Floor)]) -> Zookie {
-    let version = services.read_floors(call()).await.expect("readable").floors.version;
-    services.set_floors(call(), version, floors(of)).await.expect("nobody else changes them")
+    let version = services.floors.read_floors(call()).await.expect("readable").floors.version;
+    services.floors.set_floors(call(), version, floors(of)).await.expect("nobody else changes them")
 }
 
 /// A read like a client's, by its name in `READS`.
@@ -72,10 +73,10 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
     let read = |filter| ReadTuples { consistency: consistency.clone(), filter, limit: 0, cursor: None };
     let export = |filter| ExportTuples { consistency: consistency.clone(), filter, page_tuples: 0, cursor: None };
     Ok(match what {
-        "check" => services.check(call(), &consistency, view(), Explain::No).await?.raised,
-        "explained check" => services.check(call(), &consistency, view(), Explain::Yes).await?.raised,
-        "bulk" => services.check_bulk(call(), &consistency, vec![member(), view()], Explain::No).await?.raised,
-        "expand" => services.expand(call(), &consistency, document(), permission()).await?.raised,
+        "check" => services.checks.check(call(), &consistency, view(), Explain::No).await?.raised,
+        "explained check" => services.checks.check(call(), &consistency, view(), Explain::Yes).await?.raised,
+        "bulk" => services.checks.check_bulk(call(), &consistency, vec![member(), view()], Explain::No).await?.raised,
+        "expand" => services.lookups.expand(call(), &consistency, document(), permission()).await?.raised,
         "resources" => {
             let resource_type = name("document");
             let subject = view().subject;
@@ -83,7 +84,7 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
             let context = CaveatContext::default();
             let request =
                 LookupResources { consistency, question, context, limit: 0, cursor: None, contextual: Vec::new() };
-            services.lookup_resources(call(), request).await?.raised
+            services.lookups.lookup_resources(call(), request).await?.raised
         }
         "subjects" => {
             let question = SubjectQuestion {
@@ -94,13 +95,13 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
             };
             let context = CaveatContext::default();
             let request = LookupSubjects { consistency, question, context, wildcards: true, contextual: Vec::new() };
-            services.lookup_subjects(call(), request).await?.raised
+            services.lookups.lookup_subjects(call(), request).await?.raised
         }
-        "read" => services.read_tuples(call(), read(filter(Some("document")))).await?.raised,
-        "read of any type" => services.read_tuples(call(), read(filter(None))).await?.raised,
-        "export" => services.export_tuples(call(), export(Some(filter(Some("document"))))).await?.raised,
-        "export of any type" => services.export_tuples(call(), export(Some(filter(None)))).await?.raised,
-        "export of everything" => services.export_tuples(call(), export(None)).await?.raised,
+        "read" => services.tuples.read_tuples(call(), read(filter(Some("document")))).await?.raised,
+        "read of any type" => services.tuples.read_tuples(call(), read(filter(None))).await?.raised,
+        "export" => services.tuples.export_tuples(call(), export(Some(filter(Some("document"))))).await?.raised,
+        "export of any type" => services.tuples.export_tuples(call(), export(Some(filter(None)))).await?.raised,
+        "export of everything" => services.tuples.export_tuples(call(), export(None)).await?.raised,
         other => panic!("there is no read {other:?}"),
     })
 }
@@ -166,10 +167,11 @@ async fn a_listing_goes_on_at_its_state_whatever_floor_comes() {
     let (_, services) = with_tuple().await;
     let consistency = Consistency::MinimizeLatency;
     let request = ReadTuples { consistency, filter: filter(Some("document")), limit: 1, cursor: None };
-    let mut first = services.read_tuples(call(), request.clone()).await.expect("answers");
+    let mut first = services.tuples.read_tuples(call(), request.clone()).await.expect("answers");
     let cursor = first.pages.recv().await.expect("a page").expect("readable").remove(0).cursor;
     set(&services, &[("document", Floor::FullyConsistent)]).await;
-    let next = services.read_tuples(call(), ReadTuples { cursor: Some(cursor), ..request }).await.expect("goes on");
+    let next =
+        services.tuples.read_tuples(call(), ReadTuples { cursor: Some(cursor), ..request }).await.expect("goes on");
     assert_eq!((next.zookie, next.raised), (first.zookie, None));
 }
 
@@ -189,7 +191,8 @@ async fn a_check_before_content_changes_sees_everything_whatever_bound_comes_wit
             node.asked.lock().clear();
             let acknowledged = node.applied();
             let call = Call { staleness, ..call() };
-            let answer = services.check_content_change(call, item("document:a#view@user:b")).await.expect("answers");
+            let answer =
+                services.checks.check_content_change(call, item("document:a#view@user:b")).await.expect("answers");
             assert_eq!(answer.answer.decision, quorate_core::model::Decision::Allowed);
             assert!(answer.zookie.revision >= acknowledged, "{staleness:?}");
             assert_eq!(*node.asked.lock(), [Requirement::FullyConsistent], "{staleness:?}");
@@ -204,7 +207,8 @@ async fn a_local_request_is_raised_locally_or_not_at_all() {
     let check = async || {
         node.asked.lock().clear();
         let call = Call { staleness: bound, ..call() };
-        let answer = services.check(call, &Consistency::default(), item("document:a#view@user:b"), Explain::No).await;
+        let answer =
+            services.checks.check(call, &Consistency::default(), item("document:a#view@user:b"), Explain::No).await;
         answer.map(|answer| answer.raised.is_some()).map_err(|error| error.code)
     };
     let last = || node.asked.lock().last().copied();
@@ -221,20 +225,21 @@ async fn a_local_request_is_raised_locally_or_not_at_all() {
 #[tokio::test]
 async fn floors_are_changed_from_the_version_in_force_and_are_bounded() {
     let (_, services) = TestNode::start();
-    let none = services.read_floors(call()).await.expect("readable").floors;
+    let none = services.floors.read_floors(call()).await.expect("readable").floors;
     assert_eq!((none.version, none.by_type.len()), (Revision::ZERO, 0));
-    let first = services.set_floors(call(), Revision::ZERO, floors(&[("aaa", within(1))])).await.expect("the first");
-    let stale = services.set_floors(call(), Revision::ZERO, floors(&[])).await.expect_err("changed meanwhile");
+    let first =
+        services.floors.set_floors(call(), Revision::ZERO, floors(&[("aaa", within(1))])).await.expect("the first");
+    let stale = services.floors.set_floors(call(), Revision::ZERO, floors(&[])).await.expect_err("changed meanwhile");
     assert_eq!(stale.code, ErrorCode::Conflict);
     assert_eq!(stale.details, [("current_version", first.revision.to_string())]);
-    let found = services.read_floors(call()).await.expect("readable");
+    let found = services.floors.read_floors(call()).await.expect("readable");
     assert_eq!((found.floors.version, &found.floors.by_type), (first.revision, &floors(&[("aaa", within(1))])));
     assert!(found.zookie.revision >= first.revision);
 
     let many = (0..=limits::FLOORS_PER_STORE).map(|n| (name(&format!("type_{n}")), within(1))).collect();
     let long = floors(&[("aaa", Floor::MaxStaleness(Duration::from_millis(limits::FLOOR_STALENESS_MS + 1)))]);
     for refused in [many, long, floors(&[("aaa", within(0))])] {
-        let error = services.set_floors(call(), first.revision, refused).await.expect_err("out of bounds");
+        let error = services.floors.set_floors(call(), first.revision, refused).await.expect_err("out of bounds");
         assert_eq!(error.code, ErrorCode::InvalidArgument);
     }
 }

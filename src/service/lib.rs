@@ -4,34 +4,37 @@
 //! ([`ViewSource`](quorate_consistency::ViewSource)), the log ([`Propose`](quorate_raft::Propose)) and, for
 //! administration, [`ClusterAdmin`].
 //!
+//! [`Services`] assembles one service for each area, such as [`CheckService`], over the `backend` that they share.
 //! [`openfga`] has the use cases of stores whose language is OpenFGA's.
+//!
+//! Entry points return boxed futures from functions without type parameters: a crate that awaits an `async fn` compiles
+//! all of it again. Only [`StoreService::find_store`] is an `async fn`, since it precedes checks and rarely waits.
 //!
 //! A request is answered from one view, and every answer carries the zookie of that view.
 
+mod backend;
+mod call;
 mod check;
 mod cluster;
+mod consistency;
 mod counters;
 mod cursor;
-mod decision_log;
 mod enforcement;
+mod evaluation;
 mod evaluation_pool;
 mod floors;
 #[cfg(test)]
 mod floors_tests;
 mod history;
-mod idempotency;
 mod load_shedding;
 mod lookup;
 pub mod openfga;
-mod orphans;
 mod playground;
-mod read_context;
-mod reflection;
 mod request_digest;
 mod schema;
 mod schema_cache;
-mod schema_plan;
 mod schema_releases;
+mod schema_text;
 mod schema_versions;
 mod services;
 mod shadow;
@@ -46,21 +49,27 @@ pub mod testing;
 mod tuples;
 mod watch;
 
-pub use check::{BulkCheckAnswer, CheckAnswer, Explain, Explained, ItemAnswer};
+pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
+pub use call::{Call, Past, StalenessBound};
+pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{
     BackupFile, BackupManifest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress,
     JoinStage, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
 };
-pub use counters::Count;
+pub use consistency::Consistency;
+pub use counters::{Count, CounterService};
 pub use enforcement::{
-    Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointList, PointMessage, PointPosition, PointStatus,
-    PointStream,
+    EnforcementService, Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointList, PointMessage,
+    PointPosition, PointStatus, PointStream,
 };
-pub use floors::FloorsAnswer;
-pub use history::{LoggedTuple, Past, ReadLog, TupleLog, Undo, UndoAnswer, UndoResult, with_author};
-pub use idempotency::WriteReceipt;
+pub use evaluation::{Explained, ItemAnswer};
+pub use floors::{FloorService, FloorsAnswer};
+pub use history::{HistoryService, LoggedTuple, ReadLog, TupleLog, Undo, UndoAnswer, UndoResult};
 pub use load_shedding::AdmissionControl;
-pub use lookup::{ExpandAnswer, LookupResources, LookupSubjects, ResourceStream, ResourceWithCursor, SubjectStream};
+pub use lookup::{
+    ExpandAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor, SubjectStream,
+};
+pub use playground::PlaygroundService;
 pub use quorate_consistency::RaisedFloor;
 pub use quorate_core::engine::{
     CaveatProof, CaveatResult, CheckItem, Condition, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
@@ -69,24 +78,25 @@ pub use quorate_core::engine::{
 pub use quorate_core::model::{RolloutShare, SchemaVersionId};
 pub use quorate_raft::{Enforcement, FeatureLevel, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress};
 pub use quorate_storage::store::Footprint;
-pub use read_context::{Consistency, QuestionState, StalenessBound};
-pub use reflection::{ComputableQuestion, ReflectionAnswer};
-pub use schema::{SchemaAnswer, WriteSchema};
-pub use schema_plan::{Obstacle, SchemaPlan};
-pub use schema_releases::ReleasedSchema;
-pub use schema_versions::{SchemaVersion, SchemaVersions};
-pub use services::{Call, ServiceLimits, Services};
-pub use shadow::{Comparison, DecisionChange, Difference, DifferenceCount, OtherSchema, ShadowReport, ShadowSchema};
+pub use schema::{
+    ComputableQuestion, Obstacle, ReflectionAnswer, SchemaAnswer, SchemaPlan, SchemaService, WriteSchema,
+};
+pub use schema_releases::{ReleaseService, ReleasedSchema};
+pub use schema_versions::{SchemaVersion, SchemaVersions, VersionService};
+pub use services::Services;
+pub use shadow::{
+    Comparison, DecisionChange, Difference, DifferenceCount, OtherSchema, ShadowReport, ShadowSchema, ShadowService,
+};
 pub use sources::{
     Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, RemovalProgress,
     RetryResult, Row, RowChange, RowPage, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
-    SourceLeaseToken, SourceProgress, SourceRegistration, SourceState, SourceSummary, SweepAnswer, SweepConfirmation,
-    SweepRequest, SweepResult, WaitForSource,
+    SourceLeaseToken, SourceProgress, SourceRegistration, SourceService, SourceState, SourceSummary, SweepAnswer,
+    SweepConfirmation, SweepRequest, SweepResult, WaitForSource,
 };
-pub use stores::{CreatedStore, StoreList};
-pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition};
+pub use stores::{CreatedStore, StoreList, StoreService};
+pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};
 pub use tuples::{
-    DeleteAnswer, DeleteTuples, ExportPage, ExportStream, ExportTuples, ReadTuples, TupleStream, TupleWithCursor,
-    WriteTuples,
+    DeleteAnswer, DeleteTuples, ExportPage, ExportStream, ExportTuples, ReadTuples, TupleService, TupleStream,
+    TupleWithCursor, WriteTuples,
 };
-pub use watch::{Watch, WatchEvent, WatchKinds, WatchStart, WatchStream};
+pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

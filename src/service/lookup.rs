@@ -5,6 +5,9 @@
 
 mod batches;
 
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
@@ -16,12 +19,12 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::TupleReader;
 use tokio::sync::mpsc;
 
+use crate::backend::{Backend, QuestionState};
 use crate::cursor::{Digest, LookupCursors, StreamPosition};
-use crate::read_context::QuestionState;
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
 use crate::tuples::validation;
-use crate::{Call, Consistency, Services};
+use crate::{Call, Consistency};
 
 /// Batches that wait for the reader.
 pub(crate) const BATCHES_AHEAD: usize = 2;
@@ -120,31 +123,50 @@ impl LookupResources {
     }
 }
 
-impl Services {
+/// Looks up resources and subjects, and expands permissions.
+#[derive(Clone)]
+pub struct LookupService {
+    backend: Arc<Backend>,
+}
+
+impl LookupService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Looks up resources.
-    pub async fn lookup_resources(&self, call: Call, request: LookupResources) -> Result<ResourceStream, Error> {
-        validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
-        let digest = request.digest(call);
-        let scope = AnswerTypes::Type(&request.question.resource_type);
-        let (read_context, place) =
-            self.resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope).await?;
-        let read_context = self.with_later_suspensions(call, read_context).await?;
-        let read_context = self.with_contextual(call, read_context, &request.contextual).await?;
-        let now = read_context.now;
-        let zookie = read_context.zookie;
-        let raised = read_context.raised.clone();
-        let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
-        let LookupResources { question, context, limit, .. } = request;
-        let version = read_context.version_of_list(&question.subject.object);
-        let check_context = read_context.check_context(context);
-        let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-            ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
-        };
-        // Results beyond the limit must not be judged.
-        let mut left = if limit == 0 { usize::MAX } else { limit };
-        let cursors = LookupCursors::new(zookie, digest, walked_at);
-        let next =
-            move |mut lookup: ResourceLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+    pub fn lookup_resources(
+        &self,
+        call: Call,
+        request: LookupResources,
+    ) -> BoxFuture<'_, Result<ResourceStream, Error>> {
+        Box::pin(async move {
+            validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
+            let digest = request.digest(call);
+            let scope = AnswerTypes::Type(&request.question.resource_type);
+            let (read_context, place) = self
+                .backend
+                .resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope)
+                .await?;
+            let read_context = self.backend.with_later_suspensions(call, read_context).await?;
+            let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
+            let now = read_context.now;
+            let zookie = read_context.zookie;
+            let raised = read_context.raised.clone();
+            let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
+            let LookupResources { question, context, limit, .. } = request;
+            let version = read_context.version_of_list(&question.subject.object);
+            let check_context = read_context.check_context(context);
+            let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
+                ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
+            };
+            // Results beyond the limit must not be judged.
+            let mut left = if limit == 0 { usize::MAX } else { limit };
+            let cursors = LookupCursors::new(zookie, digest, walked_at);
+            let next = move |mut lookup: ResourceLookup,
+                             ready: &ReadySchema,
+                             tuples: &dyn TupleReader,
+                             turn: &BatchContext| {
                 let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, left)? else { return Ok(None) };
                 left -= found.len();
                 let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {
@@ -155,63 +177,78 @@ impl Services {
                 let batch = found.into_iter().map(with_cursor).collect();
                 Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
             };
-        let advice = "continue after the last cursor";
-        let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
-        Ok(ResourceStream { zookie, raised, batches })
+            let advice = "continue after the last cursor";
+            let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
+            Ok(ResourceStream { zookie, raised, batches })
+        })
     }
 
     /// Looks up subjects.
-    pub async fn lookup_subjects(&self, call: Call, request: LookupSubjects) -> Result<SubjectStream, Error> {
-        let scope = AnswerTypes::Type(&request.question.resource.object_type);
-        let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
-        let read_context = self.read_context_of_question(call, state, scope).await?;
-        let zookie = read_context.zookie;
-        let raised = read_context.raised.clone();
-        let LookupSubjects { question, context, wildcards, .. } = request;
-        let version = read_context.version_of_list(&question.resource);
-        let mut check_context = read_context.check_context(context);
-        if Mutant::SuspendedAreListed.is_on() {
-            check_context.suspended = SuspendedSubjects::NONE;
-        }
-        let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-            SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)
-        };
-        let next =
-            move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-                let Some(mut batch) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
-                batch.retain(|found| wildcards || !found.id.is_wildcard());
-                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+    pub fn lookup_subjects(&self, call: Call, request: LookupSubjects) -> BoxFuture<'_, Result<SubjectStream, Error>> {
+        Box::pin(async move {
+            let scope = AnswerTypes::Type(&request.question.resource.object_type);
+            let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
+            let read_context = self.backend.read_context_of_question(call, state, scope).await?;
+            let zookie = read_context.zookie;
+            let raised = read_context.raised.clone();
+            let LookupSubjects { question, context, wildcards, .. } = request;
+            let version = read_context.version_of_list(&question.resource);
+            let mut check_context = read_context.check_context(context);
+            if Mutant::SuspendedAreListed.is_on() {
+                check_context.suspended = SuspendedSubjects::NONE;
+            }
+            let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
+                SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)
             };
-        let batches = self.stream_lookup(call, read_context, version, "ask again", begin, next).await?;
-        Ok(SubjectStream { zookie, raised, batches })
+            let next =
+                move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+                    let Some(mut batch) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
+                    batch.retain(|found| wildcards || !found.id.is_wildcard());
+                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+                };
+            let batches = self.stream_lookup(call, read_context, version, "ask again", begin, next).await?;
+            Ok(SubjectStream { zookie, raised, batches })
+        })
     }
 
     /// Expands a permission on an object.
-    pub async fn expand(
-        &self,
+    pub fn expand<'a>(
+        &'a self,
         call: Call,
-        state: impl Into<QuestionState<'_>>,
+        state: impl Into<QuestionState<'a>>,
         resource: ObjectRef,
         permission: RelationName,
-    ) -> Result<ExpandAnswer, Error> {
-        let types = AnswerTypes::Type(&resource.object_type);
-        let read_context = self.read_context_of_question(call, state.into(), types).await?;
-        let zookie = read_context.zookie;
-        let raised = read_context.raised.clone();
-        let expand = move |cancel_token: &CancelToken| {
-            let ready = read_context.ready(read_context.version_of_list(&resource))?;
-            let tuples = read_context.view.tuples();
-            Ok(engine::expand(
-                &ready.plan,
-                &*tuples,
-                &resource,
-                &permission,
-                read_context.now,
-                &read_context.suspended,
-                cancel_token,
-            )?)
-        };
-        Ok(ExpandAnswer { tree: self.pool.evaluate(call.deadline, expand).await?, zookie, raised })
+    ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
+        self.expand_boxed(call, state.into(), resource, permission)
+    }
+
+    fn expand_boxed<'a>(
+        &'a self,
+        call: Call,
+        state: QuestionState<'a>,
+        resource: ObjectRef,
+        permission: RelationName,
+    ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
+        Box::pin(async move {
+            let types = AnswerTypes::Type(&resource.object_type);
+            let read_context = self.backend.read_context_of_question(call, state, types).await?;
+            let zookie = read_context.zookie;
+            let raised = read_context.raised.clone();
+            let expand = move |cancel_token: &CancelToken| {
+                let ready = read_context.ready(read_context.version_of_list(&resource))?;
+                let tuples = read_context.view.tuples();
+                Ok(engine::expand(
+                    &ready.plan,
+                    &*tuples,
+                    &resource,
+                    &permission,
+                    read_context.now,
+                    &read_context.suspended,
+                    cancel_token,
+                )?)
+            };
+            Ok(ExpandAnswer { tree: self.backend.pool.evaluate(call.deadline, expand).await?, zookie, raised })
+        })
     }
 }
 
@@ -224,15 +261,15 @@ mod tests {
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, key, update};
-    use crate::{Explain, ReadTuples, WriteTuples};
+    use crate::{Explain, ReadTuples, Services, WriteTuples};
 
     async fn with_tuples(texts: impl IntoIterator<Item = String>) -> (Arc<TestNode>, Arc<Services>) {
         let (node, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates: Vec<_> = texts.into_iter().map(|text| update(UpdateKind::Touch, &text)).collect();
         for updates in updates.chunks(limits::UPDATES_PER_WRITE) {
             let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
-            services.write_tuples(call(), write).await.expect("valid");
+            services.tuples.write_tuples(call(), write).await.expect("valid");
         }
         (node, services)
     }
@@ -269,13 +306,13 @@ mod tests {
         let texts =
             (0..5).flat_map(|n| [format!("document:v{n}#viewer@user:b"), format!("document:v{n}#owner@user:b")]);
         let (_, services) = with_tuples(texts).await;
-        let whole = services.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid");
+        let whole = services.lookups.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid");
         let whole = collect(whole).await;
         let mut paged: Vec<ResourceWithCursor> = Vec::new();
         let mut zookies = Vec::new();
         loop {
             let cursor = paged.last().map(|found| found.cursor.clone());
-            let page = services.lookup_resources(call(), documents_of("b", 2, cursor)).await.expect("valid");
+            let page = services.lookups.lookup_resources(call(), documents_of("b", 2, cursor)).await.expect("valid");
             zookies.push(page.zookie);
             let page = collect(page).await;
             if page.is_empty() {
@@ -285,7 +322,7 @@ mod tests {
             // What is written between two pages is in neither.
             let late = update(UpdateKind::Touch, &format!("document:a{}#viewer@user:b", paged.len()));
             let write = WriteTuples { updates: vec![late], ..WriteTuples::default() };
-            services.write_tuples(call(), write).await.expect("valid");
+            services.tuples.write_tuples(call(), write).await.expect("valid");
         }
         assert_eq!(ids(&paged), ids(&whole));
         assert_eq!(whole.len(), 5);
@@ -295,7 +332,7 @@ mod tests {
     #[tokio::test]
     async fn a_cursor_holds_for_the_very_same_request_only() {
         let (_, services) = with_tuples((0..3).map(|n| format!("document:v{n}#viewer@user:b"))).await;
-        let page = services.lookup_resources(call(), documents_of("b", 2, None)).await.expect("valid");
+        let page = services.lookups.lookup_resources(call(), documents_of("b", 2, None)).await.expect("valid");
         let cursor = Some(collect(page).await.remove(0).cursor);
         let read = ReadTuples {
             consistency: Consistency::FullyConsistent,
@@ -306,7 +343,7 @@ mod tests {
             limit: 2,
             cursor: None,
         };
-        let mut pages = services.read_tuples(call(), read.clone()).await.expect("valid").pages;
+        let mut pages = services.tuples.read_tuples(call(), read.clone()).await.expect("valid").pages;
         let of_a_read = pages.recv().await.expect("a page").expect("answers").remove(0).cursor;
         for refused in [
             documents_of("c", 2, cursor.clone()),
@@ -314,13 +351,14 @@ mod tests {
             documents_of("b", 2, Some(of_a_read)),
             documents_of("b", 2, Some("?".to_owned())),
         ] {
-            let error = services.lookup_resources(call(), refused).await.expect_err("another request");
+            let error = services.lookups.lookup_resources(call(), refused).await.expect_err("another request");
             assert_eq!(error.code, ErrorCode::InvalidCursor);
         }
-        let error = services.read_tuples(call(), ReadTuples { cursor, ..read }).await.expect_err("another request");
+        let error =
+            services.tuples.read_tuples(call(), ReadTuples { cursor, ..read }).await.expect_err("another request");
         assert_eq!(error.code, ErrorCode::InvalidCursor);
         let too_many = documents_of("b", limits::LOOKUP_LIMIT + 1, None);
-        let error = services.lookup_resources(call(), too_many).await.expect_err("too many");
+        let error = services.lookups.lookup_resources(call(), too_many).await.expect_err("too many");
         assert_eq!(error.code, ErrorCode::LimitTooLarge);
     }
 
@@ -329,7 +367,7 @@ mod tests {
         let (_, services) = with_tuples((0..4000).map(|n| format!("document:v{n}#viewer@user:b"))).await;
         let mut slow = Vec::new();
         for _ in 0..4 {
-            slow.push(services.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid"));
+            slow.push(services.lookups.lookup_resources(call(), documents_of("b", 0, None)).await.expect("valid"));
         }
         let key = key("document:v1#view@user:b");
         let item = CheckItem {
@@ -338,7 +376,11 @@ mod tests {
             subject: key.subject,
             context: CaveatContext::new(),
         };
-        services.check(call(), &Consistency::FullyConsistent, item, Explain::No).await.expect("a thread is free");
+        services
+            .checks
+            .check(call(), &Consistency::FullyConsistent, item, Explain::No)
+            .await
+            .expect("a thread is free");
         for stream in slow {
             assert_eq!(collect(stream).await.len(), 4000);
         }
@@ -365,7 +407,7 @@ mod tests {
         };
         let mut latest = None;
         for (wildcards, expected) in [(true, &["*", "b", "c"][..]), (false, &["b", "c"])] {
-            let mut answer = services.lookup_subjects(call(), lookup("view", wildcards)).await.expect("valid");
+            let mut answer = services.lookups.lookup_subjects(call(), lookup("view", wildcards)).await.expect("valid");
             let mut found = Vec::new();
             while let Some(batch) = answer.batches.recv().await {
                 found.extend(batch.expect("answers").into_iter().map(|found| found.id.to_string()));
@@ -375,7 +417,8 @@ mod tests {
             assert_eq!(answer.zookie.revision, node.applied());
             latest = Some(answer.zookie);
         }
-        let error = services.lookup_subjects(call(), lookup("absent", true)).await.expect_err("no such permission");
+        let error =
+            services.lookups.lookup_subjects(call(), lookup("absent", true)).await.expect_err("no such permission");
         assert_eq!(error.code, ErrorCode::UnknownRelation);
 
         let before = Zookie { revision: Revision::new(node.applied().index() - 1), ..latest.expect("asked") };
@@ -383,7 +426,7 @@ mod tests {
         let exactly = Consistency::AtExactSnapshot(before.encode());
         for (consistency, subjects) in [(exactly, 0), (Consistency::FullyConsistent, 2)] {
             let viewer = RelationName::new("viewer").expect("valid");
-            let answer = services.expand(call(), &consistency, resource(), viewer).await.expect("valid");
+            let answer = services.lookups.expand(call(), &consistency, resource(), viewer).await.expect("valid");
             let quorate_core::engine::ExpandedBody::Subjects(found) = answer.tree.body else { panic!("a leaf") };
             assert_eq!(found.len(), subjects);
         }

@@ -7,13 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_runtime::clock::wall_clock;
 use quorate_validation::{Environment, Report, Sections, SentFiles, ValidationProblem};
+use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-use crate::{Call, Services};
+use crate::Call;
+use crate::backend::Backend;
 
 /// How long a request waits for the one before it. This is a part of its second.
 const TURN_WAIT: Duration = Duration::from_millis(250);
@@ -22,31 +25,55 @@ const BUSY: &str = "this node is validating another text, and takes one at a tim
 const LATE: &str = "the validation did not end within the second that a node gives it; use fewer relationships or \
                     assertions, or save the file and run `quorate validate`";
 
-impl Services {
+/// Validates files that a client sends.
+pub struct PlaygroundService {
+    backend: Arc<Backend>,
+    /// One permit, for the validation that runs.
+    permit: Arc<Semaphore>,
+}
+
+impl PlaygroundService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend), permit: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// The service of another store in the same process, which takes turns with this one.
+    pub(crate) fn beside(&self, backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend), permit: Arc::clone(&self.permit) }
+    }
+
     /// Validates the first of `files`. Each problem and warning names one of them.
-    pub async fn validate_files(&self, call: Call, files: SentFiles) -> Result<Report, Error> {
-        self.with_turn(call, files, |files, path, text, cancel_token| {
-            let environment = Environment { files, now: wall_clock(), cancel_token: Some(cancel_token.clone()) };
-            let mut report = match text {
-                Ok(text) => quorate_validation::validate(&environment, path, &text),
-                Err(problem) => problem.into(),
-            };
-            for problem in report.problems.iter_mut().chain(&mut report.warnings) {
-                let sent = problem.file.as_deref().and_then(|file| files.find(file));
-                problem.file = Some(sent.map_or(path, |(name, _)| Path::new(name)).to_owned());
-            }
-            report
+    pub fn validate_files(&self, call: Call, files: SentFiles) -> BoxFuture<'_, Result<Report, Error>> {
+        Box::pin(async move {
+            self.with_turn(call, files, |files, path, text, cancel_token| {
+                let environment = Environment { files, now: wall_clock(), cancel_token: Some(cancel_token.clone()) };
+                let mut report = match text {
+                    Ok(text) => quorate_validation::validate(&environment, path, &text),
+                    Err(problem) => problem.into(),
+                };
+                for problem in report.problems.iter_mut().chain(&mut report.warnings) {
+                    let sent = problem.file.as_deref().and_then(|file| files.find(file));
+                    problem.file = Some(sent.map_or(path, |(name, _)| Path::new(name)).to_owned());
+                }
+                report
+            })
+            .await
         })
-        .await
     }
 
     /// Splits the first of `files` into its sections.
-    pub async fn split_file(&self, call: Call, files: SentFiles) -> Result<Result<Sections, ValidationProblem>, Error> {
-        self.with_turn(call, files, |_, path, text, _| {
-            text.and_then(|text| quorate_validation::sections(path, &text))
-                .map_err(|problem| problem.of(path.to_owned()))
+    pub fn split_file(
+        &self,
+        call: Call,
+        files: SentFiles,
+    ) -> BoxFuture<'_, Result<Result<Sections, ValidationProblem>, Error>> {
+        Box::pin(async move {
+            self.with_turn(call, files, |_, path, text, _| {
+                text.and_then(|text| quorate_validation::sections(path, &text))
+                    .map_err(|problem| problem.of(path.to_owned()))
+            })
+            .await
         })
-        .await
     }
 
     /// Runs `work` with all files, and the path and the text of the first one.
@@ -58,7 +85,7 @@ impl Services {
         let began = Instant::now();
         let own_deadline = began + Duration::from_millis(limits::VALIDATION_MS);
         check_size(&files)?;
-        let turn = timeout_at((began + TURN_WAIT).into(), Arc::clone(&self.playground).acquire_owned()).await;
+        let turn = timeout_at((began + TURN_WAIT).into(), Arc::clone(&self.permit).acquire_owned()).await;
         let Ok(Ok(turn)) = turn else { return Err(Error::new(ErrorCode::ResourceExhausted, BUSY)) };
         let work = move |cancel_token: &CancelToken| {
             let _turn = turn;
@@ -70,7 +97,7 @@ impl Services {
             // What was interrupted says nothing about the files.
             if cancel_token.waits() { Ok(result) } else { Err(Error::new(ErrorCode::DeadlineExceeded, LATE)) }
         };
-        self.pool.evaluate(call.deadline.min(own_deadline), work).await.map_err(|error| {
+        self.backend.pool.evaluate(call.deadline.min(own_deadline), work).await.map_err(|error| {
             let is_own = error.code == ErrorCode::DeadlineExceeded && own_deadline <= call.deadline;
             if is_own { Error::new(ErrorCode::DeadlineExceeded, LATE) } else { error }
         })
@@ -100,8 +127,8 @@ fn check_size(SentFiles(files): &SentFiles) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ServiceLimits;
     use crate::testing::call;
+    use crate::{ServiceLimits, Services};
 
     fn services(threads: usize) -> Services {
         let wait = Duration::from_secs(20);
@@ -119,10 +146,10 @@ mod tests {
         let folder = tempfile::tempdir_in(".").expect("a folder");
         std::fs::write(folder.path().join("s.zed"), "definition user {}").expect("writable");
         let main = format!("schemaFile: {}/s.zed", folder.path().file_name().expect("a name").display());
-        let report = services.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("judged");
+        let report = services.playground.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("judged");
         assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
         let files = sent(&[("a.yaml", &main), ("s.zed", "\ndefinition user { relation own: nobody }")]);
-        let problem = services.validate_files(call(), files).await.expect("judged").problems.remove(0);
+        let problem = services.playground.validate_files(call(), files).await.expect("judged").problems.remove(0);
         assert_eq!((problem.file, problem.line, problem.column), (Some("s.zed".into()), Some(2), Some(33)));
     }
 
@@ -131,15 +158,16 @@ mod tests {
         let services = services(0);
         let long = "x".repeat(limits::VALIDATION_BYTES);
         for files in [vec![], vec![("a.zed", long.as_str())], vec![("a.zed", ""); 101], vec![("", "")]] {
-            let refused = services.validate_files(call(), sent(&files)).await.expect_err("out of bounds");
+            let refused = services.playground.validate_files(call(), sent(&files)).await.expect_err("out of bounds");
             assert_eq!(refused.code, ErrorCode::InvalidArgument);
         }
         let files = sent(&[("a.zed", "definition user {}")]);
-        let other = services.playground.try_acquire().expect("it is free");
-        let refused = services.beside().validate_files(call(), files.clone()).await.expect_err("it is taken");
+        let other = services.playground.permit.try_acquire().expect("it is free");
+        let refused =
+            services.beside().playground.validate_files(call(), files.clone()).await.expect_err("it is taken");
         assert_eq!((refused.code, refused.message.as_str()), (ErrorCode::ResourceExhausted, BUSY));
         drop(other);
-        assert_eq!(services.validate_files(call(), files).await.expect("it is free again").problems, []);
+        assert_eq!(services.playground.validate_files(call(), files).await.expect("it is free again").problems, []);
     }
 
     #[tokio::test]
@@ -153,10 +181,13 @@ mod tests {
             names("doc"),
             "  - *many\n".repeat(1_000)
         );
-        let late =
-            services.validate_files(call(), sent(&[("a.fga.yaml", &text)])).await.expect_err("90 million checks");
+        let late = services
+            .playground
+            .validate_files(call(), sent(&[("a.fga.yaml", &text)]))
+            .await
+            .expect_err("90 million checks");
         assert_eq!((late.code, late.message.as_str()), (ErrorCode::DeadlineExceeded, LATE));
-        let free = tokio::time::timeout(Duration::from_secs(60), services.playground.acquire()).await;
+        let free = tokio::time::timeout(Duration::from_secs(60), services.playground.permit.acquire()).await;
         assert!(free.is_ok(), "the work stops too");
     }
 }

@@ -1,22 +1,30 @@
 //! The schema: written whole, judged against the one that it replaces and against the data.
 
+mod orphans;
+mod plan;
+mod reflection;
+
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+pub use plan::{Obstacle, SchemaPlan};
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, FilterIndex, IdempotencyKey, Language, ModelUlid, Revision, SchemaVersionId, TimestampMs,
     TupleKey, limits,
 };
+use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
-use quorate_core::schema::{self, Schema};
-use quorate_raft::{FeatureLevel, ProposalResult, SchemaRefusal};
+use quorate_raft::{ProposalResult, SchemaRefusal};
+pub use reflection::{ComputableQuestion, ReflectionAnswer};
 
-use crate::idempotency::{Precheck, keyed};
-use crate::orphans::{SearchBounds, search};
-use crate::read_context::ReadContext;
+use self::orphans::{SearchBounds, search};
+use crate::backend::{Backend, Precheck, ReadContext, keyed};
+use crate::openfga::OpenfgaService;
 use crate::request_digest::RepeatableWrite;
+use crate::schema_text::{read_written, shown, unreadable_at};
 use crate::tuples::prescan::moved_on;
-use crate::{Call, Services, WriteReceipt, openfga};
+use crate::{Call, Consistency, WriteReceipt, openfga};
 
 /// How often a change is judged at most, if others keep coming first.
 const ATTEMPTS: usize = 5;
@@ -45,68 +53,88 @@ impl From<String> for WriteSchema {
     }
 }
 
-impl Services {
+/// Reads and replaces the active schema, previews changes, and answers questions about its content.
+#[derive(Clone)]
+pub struct SchemaService {
+    backend: Arc<Backend>,
+    openfga: OpenfgaService,
+}
+
+impl SchemaService {
+    pub(crate) fn new(backend: &Arc<Backend>, openfga: &OpenfgaService) -> Self {
+        Self { backend: Arc::clone(backend), openfga: openfga.clone() }
+    }
+
     /// Replaces the schema. The zookie names the first state under the new one.
-    pub async fn write_schema(&self, call: Call, new: impl Into<WriteSchema>) -> Result<WriteReceipt, Error> {
-        let (written, _) = self.write_schema_or_model(call, new.into()).await?;
-        Ok(written)
+    pub fn write_schema(&self, call: Call, new: impl Into<WriteSchema>) -> BoxFuture<'_, Result<WriteReceipt, Error>> {
+        self.write_schema_boxed(call, new.into())
+    }
+
+    fn write_schema_boxed(&self, call: Call, new: WriteSchema) -> BoxFuture<'_, Result<WriteReceipt, Error>> {
+        Box::pin(async move {
+            let (written, _) = self.write_schema_or_model(call, new).await?;
+            Ok(written)
+        })
     }
 
     /// Replaces the schema, and also returns the model's id in a store that has models.
-    pub async fn write_schema_or_model(
+    pub fn write_schema_or_model(
         &self,
         call: Call,
         WriteSchema { text, key }: WriteSchema,
-    ) -> Result<(WriteReceipt, Option<ModelUlid>), Error> {
-        if text.len() > limits::SCHEMA_BYTES {
-            let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        }
-        let parse = {
-            let text = text.clone();
-            move || read_written(call.language, &text)
-        };
-        let new = Arc::new(self.pool.run(call.deadline, parse).await?);
-        if call.language == Language::Openfga {
-            let written = self.openfga().write_model_once(call, text, None, key).await?;
-            let openfga::ModelAnswer { value: replayed, model, zookie } = written;
-            return Ok((WriteReceipt { zookie, replayed }, Some(model)));
-        }
-        let keyed = keyed(key, RepeatableWrite::Schema { text: &text });
-        for attempt in 0..ATTEMPTS {
-            // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply, the
-            // log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
-            let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
-            let judged = self.judge_schema(call, &new, judge_by).await?;
-            let mut guards = Vec::new();
-            let change = |judged: ValidSchemaChange| {
-                guards = judged.guards;
-                quorate_raft::WriteSchema {
-                    store: call.store,
-                    replaces: judged.replaces,
-                    orphan_guards: guards.iter().map(|guard| guard.filter.clone()).collect(),
-                    judged_at: judged.at,
-                    expired_by: judged.expired_by,
-                    text: text.clone(),
-                    request: keyed.clone(),
-                }
+    ) -> BoxFuture<'_, Result<(WriteReceipt, Option<ModelUlid>), Error>> {
+        Box::pin(async move {
+            if text.len() > limits::SCHEMA_BYTES {
+                let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            }
+            let parse = {
+                let text = text.clone();
+                move || read_written(call.language, &text)
             };
-            let ProposalResult { revision, repeated, outcome } =
-                self.settle(call, keyed.as_ref(), judged, change).await?;
-            match outcome {
-                Ok(()) => return Ok((self.written(call.store, revision, repeated)?, None)),
-                Err(SchemaRefusal::Outdated) => {}
-                Err(SchemaRefusal::WouldOrphan { position, example }) => {
-                    let guard = usize::try_from(position).ok().and_then(|position| guards.get(position));
-                    return Err(guard.map_or_else(
-                        || Error::new(ErrorCode::Internal, format!("there is no guard at position {position}")),
-                        |guard| would_orphan(guard, &example),
-                    ));
+            let new = Arc::new(self.backend.pool.run(call.deadline, parse).await?);
+            if call.language == Language::Openfga {
+                let written = self.openfga.write_model_once(call, text, None, key).await?;
+                let openfga::ModelAnswer { value: replayed, model, zookie } = written;
+                return Ok((WriteReceipt { zookie, replayed }, Some(model)));
+            }
+            let keyed = keyed(key, RepeatableWrite::Schema { text: &text });
+            for attempt in 0..ATTEMPTS {
+                // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply, the
+                // log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
+                let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
+                let judged = self.judge_schema(call, &new, judge_by).await?;
+                let mut guards = Vec::new();
+                let change = |judged: ValidSchemaChange| {
+                    guards = judged.guards;
+                    quorate_raft::WriteSchema {
+                        store: call.store,
+                        replaces: judged.replaces,
+                        orphan_guards: guards.iter().map(|guard| guard.filter.clone()).collect(),
+                        judged_at: judged.at,
+                        expired_by: judged.expired_by,
+                        text: text.clone(),
+                        request: keyed.clone(),
+                    }
+                };
+                let ProposalResult { revision, repeated, outcome } =
+                    self.backend.settle(call, keyed.as_ref(), judged, change).await?;
+                match outcome {
+                    Ok(()) => return Ok((self.backend.written(call.store, revision, repeated)?, None)),
+                    Err(SchemaRefusal::Outdated) => {}
+                    Err(SchemaRefusal::WouldOrphan { position, example }) => {
+                        let guard = usize::try_from(position).ok().and_then(|position| guards.get(position));
+                        return Err(guard.map_or_else(
+                            || Error::new(ErrorCode::Internal, format!("there is no guard at position {position}")),
+                            |guard| would_orphan(guard, &example),
+                        ));
+                    }
                 }
             }
-        }
-        const MESSAGE: &str = "the schema was not changed: others changed it at the same time; read it, and try again";
-        Err(Error::new(ErrorCode::Conflict, MESSAGE))
+            const MESSAGE: &str =
+                "the schema was not changed: others changed it at the same time; read it, and try again";
+            Err(Error::new(ErrorCode::Conflict, MESSAGE))
+        })
     }
 
     /// Judges a change against the latest schema and all data of one state. Apply checks what is written after that.
@@ -118,14 +146,14 @@ impl Services {
         judge_by: ExpirationClock,
     ) -> Result<Precheck<ValidSchemaChange>, Error> {
         // Only the latest schema determines which relationships can exist; with an older one, guards would be missing.
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
         let now = match judge_by {
             ExpirationClock::OwnClock => read_context.now,
-            ExpirationClock::LogTime => self.views()?.log_time(),
+            ExpirationClock::LogTime => self.backend.views()?.log_time(),
         };
         let new = Arc::clone(new);
-        let level = self.views()?.level();
-        let changes = self.changes()?;
+        let level = self.backend.views()?.level();
+        let changes = self.backend.changes()?;
         let judge = move || {
             if let Some(reason) = unreadable_at(level, &new) {
                 let message = format!("the schema was not changed: {reason}");
@@ -166,49 +194,25 @@ impl Services {
             let expired_by = orphans.expired_by;
             Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards, at, expired_by }))
         };
-        self.pool.run(call.deadline, judge).await
+        self.backend.pool.run(call.deadline, judge).await
     }
 
     /// Reads the latest schema: an older text is of no use for changing it.
-    pub async fn read_schema(&self, call: Call) -> Result<SchemaAnswer, Error> {
-        let ReadContext { view, zookie, .. } =
-            self.read_context_as_asked(call, &super::Consistency::FullyConsistent).await?;
-        let read = move || Ok(view.metadata().schema()?.map(|stored| shown(stored.language, stored.text)));
-        let text = self.pool.run(call.deadline, read).await?;
-        match text {
-            // Writing an empty text is how a schema is removed.
-            Some(text) if !text.trim().is_empty() => Ok(SchemaAnswer { text, zookie }),
-            Some(_) | None => {
-                const MESSAGE: &str = "no schema has been defined; write one first";
-                Err(Error::new(ErrorCode::SchemaNotFound, MESSAGE))
+    pub fn read_schema(&self, call: Call) -> BoxFuture<'_, Result<SchemaAnswer, Error>> {
+        Box::pin(async move {
+            let ReadContext { view, zookie, .. } =
+                self.backend.read_context_as_asked(call, &Consistency::FullyConsistent).await?;
+            let read = move || Ok(view.metadata().schema()?.map(|stored| shown(stored.language, stored.text)));
+            let text = self.backend.pool.run(call.deadline, read).await?;
+            match text {
+                // Writing an empty text is how a schema is removed.
+                Some(text) if !text.trim().is_empty() => Ok(SchemaAnswer { text, zookie }),
+                Some(_) | None => {
+                    const MESSAGE: &str = "no schema has been defined; write one first";
+                    Err(Error::new(ErrorCode::SchemaNotFound, MESSAGE))
+                }
             }
-        }
-    }
-}
-
-/// Reads a schema that a client wrote for a store of this language. If it is in the other language, the error says so.
-pub(crate) fn read_written(language: Language, text: &str) -> Result<Schema, Error> {
-    const A_SCHEMA: &str = "this is a schema in SpiceDB's language, but the store has OpenFGA models; write it to another \
-                            store, which `quorate store create NAME` creates";
-    const A_MODEL: &str = "this is an OpenFGA model, but the store has a schema in SpiceDB's language; write it to another \
-                           store, which `quorate store create NAME --language openfga` creates";
-    schema::read(language, text).map_err(|error| {
-        let (other, message) = match language {
-            Language::Openfga => (Language::Spicedb, A_SCHEMA),
-            Language::Spicedb => (Language::Openfga, A_MODEL),
-        };
-        match schema::read(other, text) {
-            Ok(schema) if !schema.definitions.is_empty() => Error::new(ErrorCode::WrongState, message),
-            Ok(_) | Err(_) => error.into(),
-        }
-    })
-}
-
-/// A stored text in the form for people.
-pub(crate) fn shown(language: Language, text: Arc<str>) -> Arc<str> {
-    match language {
-        Language::Spicedb => text,
-        Language::Openfga => openfga::in_words(&text).map_or(text, Arc::from),
+        })
     }
 }
 
@@ -231,22 +235,6 @@ pub(crate) struct ValidSchemaChange {
     pub(crate) at: Revision,
     /// The time by which all matching relationships have expired.
     pub(crate) expired_by: TimestampMs,
-}
-
-/// Why some nodes of a cluster at this feature level may be unable to read the schema; `None` if all can.
-pub(crate) fn unreadable_at(level: FeatureLevel, new: &Schema) -> Option<String> {
-    if new.outline.uses_attributes && level < FeatureLevel::ATTRIBUTES {
-        let needed = FeatureLevel::ATTRIBUTES;
-        return Some(format!(
-            "`use attributes` needs feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
-        ));
-    }
-    let needed = FeatureLevel::PREFIXED_ANNOTATIONS;
-    let name = new.outline.prefixed_annotation.as_ref().filter(|_| level < needed)?;
-    Some(format!(
-        "the annotation of a permission names a type with a prefix, `{name}`, which needs feature level {needed}, but the \
-         cluster is at {level}; see `quorate cluster upgrade`"
-    ))
 }
 
 /// The error while another version is being rolled out.
@@ -275,6 +263,7 @@ fn in_use(message: String, details: Vec<(&'static str, String)>) -> Error {
 #[cfg(test)]
 mod tests {
     use quorate_core::model::UpdateKind;
+    use quorate_raft::FeatureLevel;
     use quorate_runtime::clock::wall_clock;
 
     use super::*;
@@ -285,12 +274,12 @@ mod tests {
     async fn a_schema_is_read_as_it_was_written() {
         let (node, services) = TestNode::start();
         *node.lags_at.lock() = Some(Revision::ZERO); // Without effect: nothing here may be read from behind.
-        assert_eq!(services.read_schema(call()).await.expect_err("none").code, ErrorCode::SchemaNotFound);
-        let written = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
-        let read = services.read_schema(call()).await.expect("written");
+        assert_eq!(services.schemas.read_schema(call()).await.expect_err("none").code, ErrorCode::SchemaNotFound);
+        let written = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let read = services.schemas.read_schema(call()).await.expect("written");
         assert_eq!((read.text.as_ref(), read.zookie), (SCHEMA, written.zookie));
-        services.write_schema(call(), String::new()).await.expect("no tuple is in the way");
-        assert_eq!(services.read_schema(call()).await.expect_err("removed").code, ErrorCode::SchemaNotFound);
+        services.schemas.write_schema(call(), String::new()).await.expect("no tuple is in the way");
+        assert_eq!(services.schemas.read_schema(call()).await.expect_err("removed").code, ErrorCode::SchemaNotFound);
     }
 
     #[tokio::test]
@@ -301,26 +290,33 @@ mod tests {
             ("definition user { permission view = absent }", ErrorCode::SchemaType),
         ];
         for (text, code) in cases {
-            assert_eq!(services.write_schema(call(), text.to_owned()).await.expect_err(text).code, code, "{text}");
+            assert_eq!(
+                services.schemas.write_schema(call(), text.to_owned()).await.expect_err(text).code,
+                code,
+                "{text}"
+            );
         }
         let long = " ".repeat(limits::SCHEMA_BYTES + 1);
-        assert_eq!(services.write_schema(call(), long).await.expect_err("long").code, ErrorCode::InvalidArgument);
+        assert_eq!(
+            services.schemas.write_schema(call(), long).await.expect_err("long").code,
+            ErrorCode::InvalidArgument
+        );
         assert_eq!(node.applied().index(), 0, "nothing was proposed");
     }
 
     #[tokio::test]
     async fn a_change_that_would_orphan_tuples_names_one_of_them() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = vec![update(UpdateKind::Touch, "document:a#viewer@user:b")];
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
         let smaller = SCHEMA.replace("viewer: user | user:* |", "viewer: user:* |");
-        let error = services.write_schema(call(), smaller.clone()).await.expect_err("in use");
+        let error = services.schemas.write_schema(call(), smaller.clone()).await.expect_err("in use");
         assert_eq!(error.code, ErrorCode::SchemaInUse);
         assert!(error.message.contains("document:a#viewer@user:b"), "{error}");
         let updates = vec![update(UpdateKind::Delete, "document:a#viewer@user:b")];
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
-        services.write_schema(call(), smaller).await.expect("not in use any more");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.schemas.write_schema(call(), smaller).await.expect("not in use any more");
     }
 
     /// What has not expired for apply prevents the change; what has expired by every clock does not.
@@ -331,15 +327,15 @@ mod tests {
             format!("use expiration\ndefinition user {{}}\ndefinition document {{ relation viewer: {viewers} }}")
         };
         let (node, services) = TestNode::start();
-        services.write_schema(call(), schema("user | user with expiration")).await.expect("valid");
+        services.schemas.write_schema(call(), schema("user | user with expiration")).await.expect("valid");
         *node.ahead_ms.lock() = 2 * HOUR_MS;
         let TimestampMs(now) = wall_clock();
         for (ends, expected) in [(now + HOUR_MS, Some(ErrorCode::SchemaInUse)), (now - HOUR_MS, None)] {
             let mut update = update(UpdateKind::Touch, "document:a#viewer@user:b");
             update.tuple.qualifiers.expires_at = Some(TimestampMs(ends));
             let write = WriteTuples { updates: vec![update], ..WriteTuples::default() };
-            services.write_tuples(call(), write).await.expect("valid");
-            let changed = services.write_schema(call(), schema("user")).await;
+            services.tuples.write_tuples(call(), write).await.expect("valid");
+            let changed = services.schemas.write_schema(call(), schema("user")).await;
             assert_eq!(changed.err().map(|error| error.code), expected);
         }
     }
@@ -349,21 +345,21 @@ mod tests {
         const TEXT: &str = "use typechecking\ndefinition org/user {}\ndefinition document {\nrelation owner: org/user\n\
                             permission view: org/user = owner\n}";
         let (node, services) = TestNode::start();
-        let error = services.write_schema(call(), TEXT.to_owned()).await.expect_err("not all could read it");
+        let error = services.schemas.write_schema(call(), TEXT.to_owned()).await.expect_err("not all could read it");
         assert!(error.code == ErrorCode::SchemaParse && error.message.contains("feature level 4"), "{error:?}");
-        let plan = services.plan_schema(call(), TEXT.to_owned()).await.expect("valid");
+        let plan = services.schemas.plan_schema(call(), TEXT.to_owned()).await.expect("valid");
         assert!(plan.obstacles[0].reason.contains("`org/user`"), "{plan:?}");
         node.raise(FeatureLevel::PREFIXED_ANNOTATIONS);
-        services.write_schema(call(), TEXT.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), TEXT.to_owned()).await.expect("valid");
     }
 
     #[tokio::test]
     async fn a_change_that_comes_second_is_judged_against_the_first() {
         let (node, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let first = format!("{SCHEMA} definition folder {{ relation parent: user }}");
         node.others.lock().push_back(schema_change(&node, &first));
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("judged anew");
-        assert_eq!(services.read_schema(call()).await.expect("written").text.as_ref(), SCHEMA);
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("judged anew");
+        assert_eq!(services.schemas.read_schema(call()).await.expect("written").text.as_ref(), SCHEMA);
     }
 }

@@ -4,17 +4,18 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, Language, Revision, Rollout, RolloutBy, RolloutShare, SchemaVersionId, limits,
 };
 use quorate_raft::{ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout};
 
-use crate::idempotency::{Precheck, keyed, settled};
-use crate::read_context::ReadContext;
+use crate::backend::{Backend, Precheck, ReadContext, keyed, settled};
 use crate::request_digest::RepeatableWrite;
-use crate::schema::{ExpirationClock, ValidSchemaChange, read_written, under_way, unreadable_at, would_orphan};
-use crate::{Call, Services, WriteReceipt, WriteSchema, openfga};
+use crate::schema::{ExpirationClock, ValidSchemaChange, under_way, would_orphan};
+use crate::schema_text::{read_written, to_stored, unreadable_at};
+use crate::{Call, SchemaService, VersionService, WriteReceipt, WriteSchema};
 
 /// How often a rollout is judged at most, if other changes keep coming first.
 const ATTEMPTS: usize = 5;
@@ -30,130 +31,161 @@ pub struct ReleasedSchema {
     pub replayed: bool,
 }
 
-impl Services {
+/// Keeps, releases and rolls out versions beside the active schema.
+pub struct ReleaseService {
+    backend: Arc<Backend>,
+    schemas: SchemaService,
+    versions: VersionService,
+}
+
+impl ReleaseService {
+    pub(crate) fn new(backend: &Arc<Backend>, schemas: &SchemaService, versions: &VersionService) -> Self {
+        Self { backend: Arc::clone(backend), schemas: schemas.clone(), versions: versions.clone() }
+    }
+
     /// Keeps a schema without activating it. If it is kept already, its id is the same.
-    pub async fn keep_schema(&self, call: Call, new: impl Into<WriteSchema>) -> Result<ReleasedSchema, Error> {
-        let WriteSchema { text, key } = new.into();
-        self.require_releases(call).await?;
-        if call.language == Language::Openfga {
-            let what = "the model was not stored: candidates of OpenFGA models need";
-            self.require_level(call.deadline, FeatureLevel::KEYED_MODELS, what).await?;
-        }
-        let level = self.views()?.level();
-        if text.len() > limits::SCHEMA_BYTES {
-            let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        }
-        // Below that level the key is not remembered, but the id of a schema that is kept already is the same anyway.
-        let request =
-            keyed(key, RepeatableWrite::Candidate { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
-        let judge = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {
-            (Some(reason), _) => {
-                Err(Error::new(ErrorCode::SchemaParse, format!("the schema was not stored: {reason}")))
+    pub fn keep_schema(&self, call: Call, new: impl Into<WriteSchema>) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        self.keep_schema_boxed(call, new.into())
+    }
+
+    fn keep_schema_boxed(&self, call: Call, new: WriteSchema) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            let WriteSchema { text, key } = new;
+            self.require_releases(call).await?;
+            if call.language == Language::Openfga {
+                let what = "the model was not stored: candidates of OpenFGA models need";
+                self.backend.require_level(call.deadline, FeatureLevel::KEYED_MODELS, what).await?;
             }
-            (None, Language::Spicedb) => Ok(text),
-            (None, Language::Openfga) => Ok(openfga::to_stored(text)?),
-        };
-        let text = self.pool.run(call.deadline, judge).await?;
-        let change = match request {
-            Some(request) => ReleaseChange::KeepOnce { text, request },
-            None => ReleaseChange::Keep { text },
-        };
-        let kept = self.change_releases(call, change).await?;
-        let version = kept.outcome.map_err(|refusal| refused(&refusal, None))?;
-        let version = version.ok_or_else(|| Error::new(ErrorCode::Internal, "a schema was kept without a name"))?;
-        self.released(call, version, kept.revision, kept.repeated)
+            let level = self.backend.views()?.level();
+            if text.len() > limits::SCHEMA_BYTES {
+                let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            }
+            // Below that level the key is not remembered, but the id of a schema that is kept already is the same anyway.
+            let request =
+                keyed(key, RepeatableWrite::Candidate { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
+            let judge = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {
+                (Some(reason), _) => {
+                    Err(Error::new(ErrorCode::SchemaParse, format!("the schema was not stored: {reason}")))
+                }
+                (None, Language::Spicedb) => Ok(text),
+                (None, Language::Openfga) => Ok(to_stored(text)?),
+            };
+            let text = self.backend.pool.run(call.deadline, judge).await?;
+            let change = match request {
+                Some(request) => ReleaseChange::KeepOnce { text, request },
+                None => ReleaseChange::Keep { text },
+            };
+            let kept = self.change_releases(call, change).await?;
+            let version = kept.outcome.map_err(|refusal| refused(&refusal, None))?;
+            let version = version.ok_or_else(|| Error::new(ErrorCode::Internal, "a schema was kept without a name"))?;
+            self.released(call, version, kept.revision, kept.repeated)
+        })
     }
 
     /// Allows clients to name a version, from one index on.
-    pub async fn release_schema(&self, call: Call, id: SchemaVersionId) -> Result<ReleasedSchema, Error> {
-        self.require_releases(call).await?;
-        refuse_models(call)?;
-        // A version that is or was in force expires from history some day, so its text is kept.
-        let text = match self.latest(call).await?.kept(id) {
-            Some(_) => None,
-            None => Some(self.read_schema_version(call, id).await?.as_ref().to_owned()),
-        };
-        self.change_version(call, id, ReleaseChange::Release { version: id, text }).await
+    pub fn release_schema(&self, call: Call, id: SchemaVersionId) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            self.require_releases(call).await?;
+            refuse_models(call)?;
+            // A version that is or was in force expires from history some day, so its text is kept.
+            let text = match self.latest(call).await?.kept(id) {
+                Some(_) => None,
+                None => Some(self.versions.read_schema_version(call, id).await?.as_ref().to_owned()),
+            };
+            self.change_version(call, id, ReleaseChange::Release { version: id, text }).await
+        })
     }
 
     /// Forbids clients to name a version, from one index on.
-    pub async fn retire_schema(&self, call: Call, id: SchemaVersionId) -> Result<ReleasedSchema, Error> {
-        self.change_version(call, id, ReleaseChange::Retire { version: id }).await
+    pub fn retire_schema(&self, call: Call, id: SchemaVersionId) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move { self.change_version(call, id, ReleaseChange::Retire { version: id }).await })
     }
 
     /// The version that is being rolled out, if there is one.
-    pub async fn rollout(&self, call: Call) -> Result<(Option<Rollout>, Zookie), Error> {
-        let latest = self.latest(call).await?;
-        Ok((latest.rollout().map(|(rollout, _)| rollout), latest.zookie))
+    pub fn rollout(&self, call: Call) -> BoxFuture<'_, Result<(Option<Rollout>, Zookie), Error>> {
+        Box::pin(async move {
+            let latest = self.latest(call).await?;
+            Ok((latest.rollout().map(|(rollout, _)| rollout), latest.zookie))
+        })
     }
 
     /// Lets a kept version judge a part of the requests.
-    pub async fn start_rollout(
+    pub fn start_rollout(
         &self,
         call: Call,
         id: SchemaVersionId,
         by: RolloutBy,
         share: RolloutShare,
-    ) -> Result<ReleasedSchema, Error> {
-        const NOTHING: &str = "there is no schema to replace yet: write the first one with `quorate schema write`";
-        for attempt in 0..ATTEMPTS {
-            let latest = self.latest(call).await?;
-            if let Some((rollout, _)) = latest.rollout() {
-                return Err(under_way(rollout.version));
-            }
-            let Some(version) = latest.kept(id) else { return Err(not_kept(id)) };
-            if latest.view.metadata().schema_revision()?.is_none() {
-                return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
-            }
-            let new =
-                self.pool.run(call.deadline, move || Ok(Arc::clone(latest.ready(version)?.plan.schema()))).await?;
-            // As in `write_schema_or_model`.
-            let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
-            let ValidSchemaChange { replaces, guards, at, expired_by } =
-                match self.judge_schema(call, &new, judge_by).await? {
-                    Precheck::InOrder(judged) => judged,
-                    Precheck::Refused(error) => return Err(error),
-                };
-            if replaces.is_none() {
-                return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
-            }
-            let orphan_guards = guards.iter().map(|guard| guard.filter.clone()).collect();
-            let start = StartRollout { version: id, by, share, replaces, orphan_guards, judged_at: at, expired_by };
-            let started = self.change_releases(call, ReleaseChange::StartRollout(start)).await?;
-            match started.outcome {
-                Ok(_) => return self.released(call, id, started.revision, started.repeated),
-                Err(ReleaseRefusal::Outdated) => {}
-                Err(ReleaseRefusal::WouldOrphan { position, example }) => {
-                    let guard = usize::try_from(position).ok().and_then(|position| guards.get(position));
-                    let missing =
-                        || Error::new(ErrorCode::Internal, format!("there is no guard at position {position}"));
-                    return Err(guard.map_or_else(missing, |guard| would_orphan(guard, &example)));
+    ) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            const NOTHING: &str = "there is no schema to replace yet: write the first one with `quorate schema write`";
+            for attempt in 0..ATTEMPTS {
+                let latest = self.latest(call).await?;
+                if let Some((rollout, _)) = latest.rollout() {
+                    return Err(under_way(rollout.version));
                 }
-                Err(refusal) => return Err(refused(&refusal, Some(id))),
+                let Some(version) = latest.kept(id) else { return Err(not_kept(id)) };
+                if latest.view.metadata().schema_revision()?.is_none() {
+                    return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
+                }
+                let new = self
+                    .backend
+                    .pool
+                    .run(call.deadline, move || Ok(Arc::clone(latest.ready(version)?.plan.schema())))
+                    .await?;
+                // As in `write_schema_or_model`.
+                let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
+                let ValidSchemaChange { replaces, guards, at, expired_by } =
+                    match self.schemas.judge_schema(call, &new, judge_by).await? {
+                        Precheck::InOrder(judged) => judged,
+                        Precheck::Refused(error) => return Err(error),
+                    };
+                if replaces.is_none() {
+                    return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
+                }
+                let orphan_guards = guards.iter().map(|guard| guard.filter.clone()).collect();
+                let start = StartRollout { version: id, by, share, replaces, orphan_guards, judged_at: at, expired_by };
+                let started = self.change_releases(call, ReleaseChange::StartRollout(start)).await?;
+                match started.outcome {
+                    Ok(_) => return self.released(call, id, started.revision, started.repeated),
+                    Err(ReleaseRefusal::Outdated) => {}
+                    Err(ReleaseRefusal::WouldOrphan { position, example }) => {
+                        let guard = usize::try_from(position).ok().and_then(|position| guards.get(position));
+                        let missing =
+                            || Error::new(ErrorCode::Internal, format!("there is no guard at position {position}"));
+                        return Err(guard.map_or_else(missing, |guard| would_orphan(guard, &example)));
+                    }
+                    Err(refusal) => return Err(refused(&refusal, Some(id))),
+                }
             }
-        }
-        const MESSAGE: &str =
-            "the rollout was not started: the schema, or relationships that conflict with it, kept changing; try again";
-        Err(Error::new(ErrorCode::Conflict, MESSAGE))
+            const MESSAGE: &str = "the rollout was not started: the schema, or relationships that conflict with it, kept changing; try again";
+            Err(Error::new(ErrorCode::Conflict, MESSAGE))
+        })
     }
 
     /// Changes the part of the requests that the version being rolled out judges.
-    pub async fn step_rollout(&self, call: Call, share: RolloutShare) -> Result<ReleasedSchema, Error> {
-        let version = self.on_its_way(call).await?;
-        self.change_version(call, version, ReleaseChange::StepRollout { version, share }).await
+    pub fn step_rollout(&self, call: Call, share: RolloutShare) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            let version = self.on_its_way(call).await?;
+            self.change_version(call, version, ReleaseChange::StepRollout { version, share }).await
+        })
     }
 
     /// Puts the version that is being rolled out in force.
-    pub async fn finish_rollout(&self, call: Call) -> Result<ReleasedSchema, Error> {
-        let version = self.on_its_way(call).await?;
-        self.change_version(call, version, ReleaseChange::FinishRollout { version }).await
+    pub fn finish_rollout(&self, call: Call) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            let version = self.on_its_way(call).await?;
+            self.change_version(call, version, ReleaseChange::FinishRollout { version }).await
+        })
     }
 
     /// Cancels the rollout: the active schema judges everything again. No write since then can prevent that.
-    pub async fn stop_rollout(&self, call: Call) -> Result<ReleasedSchema, Error> {
-        let version = self.on_its_way(call).await?;
-        self.change_version(call, version, ReleaseChange::StopRollout { version }).await
+    pub fn stop_rollout(&self, call: Call) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
+        Box::pin(async move {
+            let version = self.on_its_way(call).await?;
+            self.change_version(call, version, ReleaseChange::StopRollout { version }).await
+        })
     }
 
     async fn on_its_way(&self, call: Call) -> Result<SchemaVersionId, Error> {
@@ -163,7 +195,7 @@ impl Services {
     }
 
     async fn latest(&self, call: Call) -> Result<ReadContext, Error> {
-        self.read_context(call, Requirement::FullyConsistent).await
+        self.backend.read_context(call, Requirement::FullyConsistent).await
     }
 
     async fn change_version(
@@ -184,7 +216,7 @@ impl Services {
         revision: Revision,
         repeated: bool,
     ) -> Result<ReleasedSchema, Error> {
-        let WriteReceipt { zookie, replayed } = self.written(call.store, revision, repeated)?;
+        let WriteReceipt { zookie, replayed } = self.backend.written(call.store, revision, repeated)?;
         Ok(ReleasedSchema { version, zookie, replayed })
     }
 
@@ -194,12 +226,12 @@ impl Services {
         change: ReleaseChange,
     ) -> Result<ProposalResult<ChangeReleases>, Error> {
         self.require_releases(call).await?;
-        settled(self.propose(call, ChangeReleases { store: call.store, change }.into()).await?)
+        settled(self.backend.propose(call, ChangeReleases { store: call.store, change }.into()).await?)
     }
 
     async fn require_releases(&self, call: Call) -> Result<(), Error> {
         let what = "nothing was changed: candidates, released versions and rollouts need";
-        self.require_level(call.deadline, FeatureLevel::SCHEMA_VERSIONS, what).await
+        self.backend.require_level(call.deadline, FeatureLevel::SCHEMA_VERSIONS, what).await
     }
 }
 

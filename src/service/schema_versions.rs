@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, KeptSchema, Language, ModelUlid, Revision, Rollout, SchemaVersionId, WriteRecord, limits,
@@ -14,9 +15,9 @@ use quorate_core::model::{
 use quorate_core::schema::{self, Schema, SchemaChange, diff};
 use quorate_storage::store::StoredSchema;
 
-use crate::read_context::{ReadContext, SchemaChoice};
-use crate::schema::shown;
-use crate::{Call, Services};
+use crate::Call;
+use crate::backend::{Backend, ReadContext, SchemaChoice};
+use crate::schema_text::shown;
 
 /// A version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,86 +75,102 @@ fn kept_version(kept: &KeptSchema) -> SchemaVersion {
     SchemaVersion { id, written_at: id.written_at(), bytes, released, candidate: !released, model: None, record: None }
 }
 
-impl Services {
+/// Lists, reads and compares the versions of a schema.
+#[derive(Clone)]
+pub struct VersionService {
+    backend: Arc<Backend>,
+}
+
+impl VersionService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// The latest versions, or those before `before`: at most `limit`, or [`limits::SCHEMA_VERSIONS`] if that is 0.
-    pub async fn schema_versions(
+    pub fn schema_versions(
         &self,
         call: Call,
         before: Option<SchemaVersionId>,
         limit: usize,
-    ) -> Result<SchemaVersions, Error> {
-        let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
-        let latest = self.read_context(call, Requirement::FullyConsistent).await?;
-        let zookie = latest.zookie;
-        let rollout = latest.rollout().map(|(rollout, _)| rollout);
-        let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
-        kept.sort_by_key(|version| Reverse(version.id));
-        let view = Arc::clone(&latest.view);
-        let mut next = match before {
-            None => Some(latest),
-            Some(id) => {
-                // It may have come into force after it was written.
-                let place = self.in_force(call, &latest, id).await?.map(|found| found.stored.revision);
-                match place.unwrap_or(id.written_at()) {
-                    place if place <= zookie.revision => self.before(call, &latest, place).await?,
-                    _ => Some(latest),
+    ) -> BoxFuture<'_, Result<SchemaVersions, Error>> {
+        Box::pin(async move {
+            let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
+            let latest = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let zookie = latest.zookie;
+            let rollout = latest.rollout().map(|(rollout, _)| rollout);
+            let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
+            kept.sort_by_key(|version| Reverse(version.id));
+            let view = Arc::clone(&latest.view);
+            let mut next = match before {
+                None => Some(latest),
+                Some(id) => {
+                    // It may have come into force after it was written.
+                    let place = self.in_force(call, &latest, id).await?.map(|found| found.stored.revision);
+                    match place.unwrap_or(id.written_at()) {
+                        place if place <= zookie.revision => self.before(call, &latest, place).await?,
+                        _ => Some(latest),
+                    }
                 }
+            };
+            let mut versions = Vec::new();
+            while versions.len() < most
+                && let Some(read_context) = next
+                && let Some(stored) = self.stored_schema(call, &read_context).await?
+            {
+                let id = stored.id();
+                let known = kept.iter().find(|kept| kept.id == id).cloned();
+                let model = self.model_of(call, &read_context, &stored).await?;
+                versions.push(known.unwrap_or(SchemaVersion {
+                    id,
+                    written_at: stored.written_at,
+                    bytes: stored.text.len() as u64,
+                    released: false,
+                    candidate: false,
+                    model,
+                    record: None,
+                }));
+                next = self.before(call, &read_context, stored.revision).await?;
             }
-        };
-        let mut versions = Vec::new();
-        while versions.len() < most
-            && let Some(read_context) = next
-            && let Some(stored) = self.stored_schema(call, &read_context).await?
-        {
-            let id = stored.id();
-            let known = kept.iter().find(|kept| kept.id == id).cloned();
-            let model = self.model_of(call, &read_context, &stored).await?;
-            versions.push(known.unwrap_or(SchemaVersion {
-                id,
-                written_at: stored.written_at,
-                bytes: stored.text.len() as u64,
-                released: false,
-                candidate: false,
-                model,
-                record: None,
-            }));
-            next = self.before(call, &read_context, stored.revision).await?;
-        }
-        let date = move || {
-            for version in versions.iter_mut().chain(&mut kept) {
-                version.record = view.metadata().write_record(version.written_at)?;
-            }
-            Ok(SchemaVersions { versions, kept, rollout, zookie })
-        };
-        self.pool.run(call.deadline, date).await
+            let date = move || {
+                for version in versions.iter_mut().chain(&mut kept) {
+                    version.record = view.metadata().write_record(version.written_at)?;
+                }
+                Ok(SchemaVersions { versions, kept, rollout, zookie })
+            };
+            self.backend.pool.run(call.deadline, date).await
+        })
     }
 
     /// The text of a version; a model in its text form, whatever it was written in.
-    pub async fn read_schema_version(&self, call: Call, id: SchemaVersionId) -> Result<Arc<str>, Error> {
-        let StoredSchema { language, text, .. } = self.version(call, id).await?.stored;
-        self.pool.run(call.deadline, move || Ok(shown(language, text))).await
+    pub fn read_schema_version(&self, call: Call, id: SchemaVersionId) -> BoxFuture<'_, Result<Arc<str>, Error>> {
+        Box::pin(async move {
+            let StoredSchema { language, text, .. } = self.version(call, id).await?.stored;
+            self.backend.pool.run(call.deadline, move || Ok(shown(language, text))).await
+        })
     }
 
     /// The changes from one version to another.
-    pub async fn diff_schema_versions(
+    pub fn diff_schema_versions(
         &self,
         call: Call,
         from: SchemaVersionId,
         to: SchemaVersionId,
-    ) -> Result<Vec<SchemaChange>, Error> {
-        let from = self.version(call, from).await?;
-        let to = self.version(call, to).await?;
-        let diff = move || {
-            let from = from.schema()?;
-            let to = to.schema()?;
-            diff(&from, &to)
-        };
-        self.pool.run(call.deadline, diff).await
+    ) -> BoxFuture<'_, Result<Vec<SchemaChange>, Error>> {
+        Box::pin(async move {
+            let from = self.version(call, from).await?;
+            let to = self.version(call, to).await?;
+            let diff = move || {
+                let from = from.schema()?;
+                let to = to.schema()?;
+                diff(&from, &to)
+            };
+            self.backend.pool.run(call.deadline, diff).await
+        })
     }
 
     /// Finds a version that is kept, or that is in force now or in a state that can be read.
     async fn version(&self, call: Call, id: SchemaVersionId) -> Result<ResolvedVersion, Error> {
-        let latest = self.read_context(call, Requirement::FullyConsistent).await?;
+        let latest = self.backend.read_context(call, Requirement::FullyConsistent).await?;
         if let Some(found) = self.kept(call, &latest, id).await? {
             return Ok(found);
         }
@@ -179,7 +196,7 @@ impl Services {
         let Some(read_context) = read_context else { return Ok(None) };
         let Some(version @ SchemaChoice::Kept(kept_at)) = read_context.kept(id) else { return Ok(None) };
         let view = Arc::clone(&read_context.view);
-        let stored = self.pool.run(call.deadline, move || Ok(view.metadata().kept_schema(kept_at)?)).await?;
+        let stored = self.backend.pool.run(call.deadline, move || Ok(view.metadata().kept_schema(kept_at)?)).await?;
         // A kept schema does not record its language, which is that of its store.
         let stored = stored.map(|stored| StoredSchema { language: call.language, ..stored });
         Ok(stored.map(|stored| ResolvedVersion { read_context, version, stored }))
@@ -196,7 +213,7 @@ impl Services {
         let brought = id.written_at();
         // Most came into force when they were written.
         if brought < latest.zookie.revision
-            && let Some(read_context) = self.back(call, latest, brought).await?
+            && let Some(read_context) = self.backend.back(call, latest, brought).await?
             && let Some(stored) = self.stored_schema(call, &read_context).await?
             && stored.id() == id
         {
@@ -224,14 +241,14 @@ impl Services {
         revision: Revision,
     ) -> Result<Option<ReadContext>, Error> {
         match revision.index().checked_sub(1) {
-            Some(index) => self.back(call, read_context, Revision::new(index)).await,
+            Some(index) => self.backend.back(call, read_context, Revision::new(index)).await,
             None => Ok(None),
         }
     }
 
     async fn stored_schema(&self, call: Call, read_context: &ReadContext) -> Result<Option<StoredSchema>, Error> {
         let view = Arc::clone(&read_context.view);
-        self.pool.run(call.deadline, move || Ok(view.metadata().schema()?)).await
+        self.backend.pool.run(call.deadline, move || Ok(view.metadata().schema()?)).await
     }
 
     /// The model id of the active schema at `read_context`.
@@ -246,7 +263,8 @@ impl Services {
         }
         let view = Arc::clone(&read_context.view);
         let after = Revision::new(stored.revision.index().saturating_add(1));
-        let newest = self.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
+        let newest =
+            self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
         Ok(newest.map(|model| model.id))
     }
 }
@@ -256,6 +274,7 @@ mod tests {
     use quorate_raft::CommandBody;
 
     use super::*;
+    use crate::Services;
     use crate::testing::{SCHEMA, TestNode, call};
 
     fn texts() -> [String; 3] {
@@ -264,7 +283,7 @@ mod tests {
     }
 
     async fn ids(services: &Services, before: Option<SchemaVersionId>, limit: usize) -> Vec<SchemaVersionId> {
-        let answer = services.schema_versions(call(), before, limit).await.expect("there");
+        let answer = services.versions.schema_versions(call(), before, limit).await.expect("there");
         answer.versions.iter().map(|version| version.id).collect()
     }
 
@@ -274,7 +293,7 @@ mod tests {
         assert_eq!(ids(&services, None, 0).await, []);
         let mut written = Vec::new();
         for text in texts() {
-            written.push(services.write_schema(call(), text).await.expect("valid").zookie.revision);
+            written.push(services.schemas.write_schema(call(), text).await.expect("valid").zookie.revision);
         }
         written.reverse();
         let all = ids(&services, None, 0).await;
@@ -285,11 +304,11 @@ mod tests {
         );
         for (id, text) in all.iter().zip(texts().iter().rev()) {
             assert_eq!(id.to_string().parse(), Ok(*id));
-            assert_eq!(services.read_schema_version(call(), *id).await.expect("there").as_ref(), text);
+            assert_eq!(services.versions.read_schema_version(call(), *id).await.expect("there").as_ref(), text);
         }
-        let changes = services.diff_schema_versions(call(), all[2], all[0]).await.expect("there");
+        let changes = services.versions.diff_schema_versions(call(), all[2], all[0]).await.expect("there");
         assert_eq!(changes.len(), 1, "{changes:?}");
-        let back = services.diff_schema_versions(call(), all[0], all[1]).await.expect("there");
+        let back = services.versions.diff_schema_versions(call(), all[0], all[1]).await.expect("there");
         assert!(matches!(back.as_slice(), [SchemaChange::RelationRemoved(_)]), "{back:?}");
     }
 
@@ -298,14 +317,14 @@ mod tests {
     async fn a_version_is_there_for_as_long_as_history_shows_it() {
         let (node, services) = TestNode::start();
         for text in texts() {
-            services.write_schema(call(), text).await.expect("valid");
+            services.schemas.write_schema(call(), text).await.expect("valid");
         }
         let all = ids(&services, None, 0).await;
         for (oldest, left) in [(all[2].written_at(), 3), (all[1].written_at(), 2), (node.applied(), 1)] {
             node.apply(CommandBody::AdvanceWatermark { oldest });
             assert_eq!(ids(&services, None, 0).await, all[..left], "from {oldest}");
             for (position, id) in all.iter().enumerate() {
-                let read = services.read_schema_version(call(), *id).await;
+                let read = services.versions.read_schema_version(call(), *id).await;
                 let expected = if position < left { None } else { Some(ErrorCode::UnknownSchemaVersion) };
                 assert_eq!(read.err().map(|error| error.code), expected, "{id} from {oldest}");
             }
@@ -315,10 +334,10 @@ mod tests {
     #[tokio::test]
     async fn another_text_at_the_same_place_is_another_version() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let [id] = ids(&services, None, 0).await[..] else { panic!("there is one") };
         let other = SchemaVersionId::new(id.written_at(), "definition user {}");
-        let error = services.read_schema_version(call(), other).await.expect_err("it was never written here");
+        let error = services.versions.read_schema_version(call(), other).await.expect_err("it was never written here");
         assert_eq!(error.code, ErrorCode::UnknownSchemaVersion);
     }
 }

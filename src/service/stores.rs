@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
 use quorate_raft::{CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel};
 
-use crate::idempotency::settled;
-use crate::{Call, Services};
+use crate::Call;
+use crate::backend::{Backend, settled};
 
 /// A store that was created.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,73 +33,99 @@ fn unknown(called: &StoreRef) -> Error {
     Error::new(ErrorCode::UnknownStore, format!("there is no store {called}")).with("store", called)
 }
 
-impl Services {
+/// Lists, finds, creates and deletes stores.
+#[derive(Clone)]
+pub struct StoreService {
+    backend: Arc<Backend>,
+}
+
+impl StoreService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Finds a store by its name or id. If this node knows none, it may lack the entry that created it: then it first
     /// applies all that was acknowledged before this call, and looks again.
     pub async fn find_store(&self, called: &StoreRef, deadline: Instant) -> Result<StoreRecord, Error> {
         if called.is_default() {
             return Ok(StoreRecord::of_default());
         }
-        match self.views()?.directory().find_store(called)? {
+        match self.backend.views()?.directory().find_store(called)? {
             Some(found) => Ok(found),
             None => self.find_newest_store(called, deadline).await,
         }
     }
 
     /// Finds a store by its name or id in the latest state.
-    async fn find_newest_store(&self, called: &StoreRef, deadline: Instant) -> Result<StoreRecord, Error> {
-        let views = self.views()?;
-        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
-        views.directory().find_store(called)?.ok_or_else(|| unknown(called))
-    }
-
-    /// Refuses a store that no longer exists.
-    pub(crate) fn require_store(&self, store: StoreId) -> Result<(), Error> {
-        let is_there = store == StoreId::DEFAULT || self.views()?.directory().has_store(store)?;
-        if is_there { Ok(()) } else { Err(deleted_meanwhile()) }
+    fn find_newest_store<'a>(
+        &'a self,
+        called: &'a StoreRef,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<StoreRecord, Error>> {
+        Box::pin(async move {
+            let views = self.backend.views()?;
+            views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
+            views.directory().find_store(called)?.ok_or_else(|| unknown(called))
+        })
     }
 
     /// Lists stores sorted by name, after `after` if it is given: at most `limit`, or [`limits::STORES_PER_LIST`] if
     /// that is 0.
-    pub async fn list_stores(&self, call: Call, after: Option<StoreName>, limit: usize) -> Result<StoreList, Error> {
-        let most = if limit == 0 { limits::STORES_PER_LIST } else { limit.min(limits::STORES_PER_LIST) };
-        let views = Arc::clone(self.views()?);
-        let view = views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
-        let list = move || {
-            let mut stores = views.directory().list_stores(after.as_ref(), most)?;
-            if after.is_none_or(|after| after.as_str() < StoreName::DEFAULT) {
-                stores.push(StoreRecord::of_default());
-                stores.sort_by(|a, b| a.name.cmp(&b.name));
-                stores.truncate(most);
-            }
-            Ok(stores)
-        };
-        let stores = self.pool.run(call.deadline, list).await?;
-        Ok(StoreList { stores, zookie: self.zookie(StoreId::DEFAULT, view.revision())? })
+    pub fn list_stores(
+        &self,
+        call: Call,
+        after: Option<StoreName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<StoreList, Error>> {
+        Box::pin(async move {
+            let most = if limit == 0 { limits::STORES_PER_LIST } else { limit.min(limits::STORES_PER_LIST) };
+            let views = Arc::clone(self.backend.views()?);
+            let view = views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
+            let list = move || {
+                let mut stores = views.directory().list_stores(after.as_ref(), most)?;
+                if after.is_none_or(|after| after.as_str() < StoreName::DEFAULT) {
+                    stores.push(StoreRecord::of_default());
+                    stores.sort_by(|a, b| a.name.cmp(&b.name));
+                    stores.truncate(most);
+                }
+                Ok(stores)
+            };
+            let stores = self.backend.pool.run(call.deadline, list).await?;
+            Ok(StoreList { stores, zookie: self.backend.zookie(StoreId::DEFAULT, view.revision())? })
+        })
     }
 
     /// Creates an empty store.
-    pub async fn create_store(&self, call: Call, name: StoreName, language: Language) -> Result<CreatedStore, Error> {
-        self.require_level_of(call, language).await?;
-        let ulid = StoreUlid::new(self.views()?.now(), rand::random());
-        let create = CreateStore { ulid, name: name.clone(), language };
-        let created = settled::<CreateStore>(self.propose(call, create.into()).await?)?;
-        match created.outcome {
-            Ok(id) => {
-                let zookie = self.written(id, created.revision, created.repeated)?.zookie;
-                let label = String::new();
-                let store = StoreRecord { id, ulid, name, label, language, created_at: created.revision };
-                Ok(CreatedStore { store, zookie })
+    pub fn create_store(
+        &self,
+        call: Call,
+        name: StoreName,
+        language: Language,
+    ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
+        Box::pin(async move {
+            self.require_level_of(call, language).await?;
+            let ulid = StoreUlid::new(self.backend.views()?.now(), rand::random());
+            let create = CreateStore { ulid, name: name.clone(), language };
+            let created = settled::<CreateStore>(self.backend.propose(call, create.into()).await?)?;
+            match created.outcome {
+                Ok(id) => {
+                    let zookie = self.backend.written(id, created.revision, created.repeated)?.zookie;
+                    let label = String::new();
+                    let store = StoreRecord { id, ulid, name, label, language, created_at: created.revision };
+                    Ok(CreatedStore { store, zookie })
+                }
+                Err(CreateStoreRefusal::Exists) => {
+                    let message =
+                        format!("no store was created: the name {name} is already in use; choose another one");
+                    Err(Error::new(ErrorCode::StoreExists, message).with("name", name))
+                }
+                Err(CreateStoreRefusal::TooMany { limit }) => {
+                    let message =
+                        format!("no store was created: the limit of {limit} stores is reached; delete one first");
+                    Err(Error::new(ErrorCode::ResourceExhausted, message))
+                }
             }
-            Err(CreateStoreRefusal::Exists) => {
-                let message = format!("no store was created: the name {name} is already in use; choose another one");
-                Err(Error::new(ErrorCode::StoreExists, message).with("name", name))
-            }
-            Err(CreateStoreRefusal::TooMany { limit }) => {
-                let message = format!("no store was created: the limit of {limit} stores is reached; delete one first");
-                Err(Error::new(ErrorCode::ResourceExhausted, message))
-            }
-        }
+        })
     }
 
     /// Refuses a new store if the cluster does not support this language yet.
@@ -107,36 +134,33 @@ impl Services {
             Language::Spicedb => FeatureLevel::STORES,
             Language::Openfga => FeatureLevel::LANGUAGES,
         };
-        self.require_level(call.deadline, needed, "no store was created: that needs").await
+        self.backend.require_level(call.deadline, needed, "no store was created: that needs").await
     }
 
     /// Deletes a store with all its content. The zookie names the first state without it.
-    pub async fn delete_store(&self, call: Call, called: &StoreRef) -> Result<(StoreRecord, Zookie), Error> {
-        const DEFAULT: &str =
-            "the default store cannot be deleted; delete its relationships, and write an empty schema";
-        if called.is_default() {
-            return Err(Error::new(ErrorCode::InvalidArgument, DEFAULT));
-        }
-        let store = self.find_newest_store(called, call.deadline).await?;
-        let gone = settled::<DeleteStore>(self.propose(call, DeleteStore { ulid: store.ulid }.into()).await?)?;
-        let Ok(()) = gone.outcome;
-        Ok((store, self.written(StoreId::DEFAULT, gone.revision, gone.repeated)?.zookie))
+    pub fn delete_store<'a>(
+        &'a self,
+        call: Call,
+        called: &'a StoreRef,
+    ) -> BoxFuture<'a, Result<(StoreRecord, Zookie), Error>> {
+        Box::pin(async move {
+            const DEFAULT: &str =
+                "the default store cannot be deleted; delete its relationships, and write an empty schema";
+            if called.is_default() {
+                return Err(Error::new(ErrorCode::InvalidArgument, DEFAULT));
+            }
+            let store = self.find_newest_store(called, call.deadline).await?;
+            let gone =
+                settled::<DeleteStore>(self.backend.propose(call, DeleteStore { ulid: store.ulid }.into()).await?)?;
+            let Ok(()) = gone.outcome;
+            Ok((store, self.backend.written(StoreId::DEFAULT, gone.revision, gone.repeated)?.zookie))
+        })
     }
 }
-
-// The errors for requests to a store that is deleted.
 
 /// The last message of a stream whose store was deleted.
 pub(crate) fn deleted() -> Error {
     Error::new(ErrorCode::UnknownStore, "the store was deleted with all its data")
-}
-
-/// The error for a store that was deleted after a request had found it. If this node lagged, another store may have had
-/// its name for long: so the client should ask again.
-pub(crate) fn deleted_meanwhile() -> Error {
-    const MESSAGE: &str =
-        "the store was deleted during this request; try again, since there may be a new one with its name";
-    Error::new(ErrorCode::StoreGone, MESSAGE)
 }
 
 #[cfg(test)]
@@ -145,7 +169,9 @@ mod tests {
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, key, update};
-    use crate::{CheckItem, Consistency, Explain, ReadTuples, Watch, WatchKinds, WatchStart, WriteSchema, WriteTuples};
+    use crate::{
+        CheckItem, Consistency, Explain, ReadTuples, Services, Watch, WatchKinds, WatchStart, WriteSchema, WriteTuples,
+    };
 
     fn name(text: &str) -> StoreName {
         StoreName::new(text).expect("valid")
@@ -156,13 +182,13 @@ mod tests {
     }
 
     async fn created(services: &Services, text: &str) -> Call {
-        let created = services.create_store(call(), name(text), Language::Spicedb).await.expect("a new name");
+        let created = services.stores.create_store(call(), name(text), Language::Spicedb).await.expect("a new name");
         Call { store: created.store.id, ..call() }
     }
 
     async fn touch(services: &Services, call: Call, text: &str) -> Result<Zookie, Error> {
         let updates = vec![update(UpdateKind::Touch, text)];
-        let written = services.write_tuples(call, WriteTuples { updates, ..WriteTuples::default() }).await?;
+        let written = services.tuples.write_tuples(call, WriteTuples { updates, ..WriteTuples::default() }).await?;
         Ok(written.zookie)
     }
 
@@ -171,13 +197,13 @@ mod tests {
         let permission = key.relation;
         let context = quorate_core::caveat::CaveatContext::new();
         let item = CheckItem { resource: key.resource, permission, subject: key.subject, context };
-        Ok(services.check(call, &Consistency::FullyConsistent, item, Explain::No).await?.answer.decision)
+        Ok(services.checks.check(call, &Consistency::FullyConsistent, item, Explain::No).await?.answer.decision)
     }
 
     #[tokio::test]
     async fn stores_are_created_at_their_level_found_and_listed() {
         let (node, services) = TestNode::start();
-        let create = |text| services.create_store(call(), name(text), Language::Spicedb);
+        let create = |text| services.stores.create_store(call(), name(text), Language::Spicedb);
         let early = create("acme").await.expect_err("not all could apply it");
         assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 4"), "{early:?}");
         node.raise(FeatureLevel::STORES);
@@ -186,18 +212,18 @@ mod tests {
             assert_eq!(create(taken).await.expect_err(taken).code, code);
         }
         for called in [named("acme"), StoreRef::Ulid(acme.store.ulid)] {
-            assert_eq!(services.find_store(&called, call().deadline).await, Ok(acme.store.clone()));
+            assert_eq!(services.stores.find_store(&called, call().deadline).await, Ok(acme.store.clone()));
         }
         create("zoo").await.expect("a new name");
         let list = async |after: Option<&str>, limit| -> Vec<String> {
-            let list = services.list_stores(call(), after.map(name), limit).await.expect("there are some");
+            let list = services.stores.list_stores(call(), after.map(name), limit).await.expect("there are some");
             list.stores.iter().map(|store| store.name.to_string()).collect()
         };
         assert_eq!(list(None, 0).await, ["acme", "default", "zoo"]);
         assert_eq!((list(None, 1).await, list(Some("acme"), 1).await), (vec!["acme".into()], vec!["default".into()]));
         assert_eq!(list(Some("default"), 9).await, ["zoo"]);
         node.asked.lock().clear();
-        let unknown = services.find_store(&named("other"), call().deadline).await.expect_err("there is none");
+        let unknown = services.stores.find_store(&named("other"), call().deadline).await.expect_err("there is none");
         assert_eq!(unknown.code, ErrorCode::UnknownStore);
         assert_eq!(*node.asked.lock(), [Requirement::FullyConsistent], "it may have been created elsewhere just now");
     }
@@ -210,11 +236,11 @@ mod tests {
         let one = created(&services, "one").await;
         let other = created(&services, "other").await;
         for store in [one, other, call()] {
-            let unknown = services.read_schema(store).await.expect_err("none was written there");
+            let unknown = services.schemas.read_schema(store).await.expect_err("none was written there");
             assert_eq!(unknown.code, ErrorCode::SchemaNotFound);
             // The same key in each: a repetition is one in its own store only.
             let key = quorate_core::model::IdempotencyKey::new("k").ok();
-            let written = services.write_schema(store, WriteSchema { text: SCHEMA.to_owned(), key }).await;
+            let written = services.schemas.write_schema(store, WriteSchema { text: SCHEMA.to_owned(), key }).await;
             assert!(!written.expect("valid").replayed);
         }
         let token = touch(&services, one, TUPLE).await.expect("valid");
@@ -230,8 +256,8 @@ mod tests {
             filters: Vec::new(),
             kinds: WatchKinds::default(),
         };
-        services.watch(one, watch(token)).await.expect("it goes on there");
-        let refused = services.watch(other, watch(token)).await.expect_err("it is of another store");
+        services.watches.watch(one, watch(token)).await.expect("it goes on there");
+        let refused = services.watches.watch(other, watch(token)).await.expect_err("it is of another store");
         assert_eq!(refused.code, ErrorCode::InvalidZookie);
         let read = |cursor, token: Zookie| ReadTuples {
             consistency: Consistency::AtLeastAsFresh(token.encode()),
@@ -242,11 +268,12 @@ mod tests {
             limit: 1,
             cursor,
         };
-        let mut pages = services.read_tuples(one, read(None, token)).await.expect("valid").pages;
+        let mut pages = services.tuples.read_tuples(one, read(None, token)).await.expect("valid").pages;
         let cursor = pages.recv().await.expect("a page").expect("answers").remove(0).cursor;
-        let refused = services.read_tuples(other, read(Some(cursor), token)).await.expect_err("it is of another store");
+        let refused =
+            services.tuples.read_tuples(other, read(Some(cursor), token)).await.expect_err("it is of another store");
         assert_eq!(refused.code, ErrorCode::InvalidCursor);
-        services.read_tuples(other, read(None, token)).await.expect("the log is one, and so are its states");
+        services.tuples.read_tuples(other, read(None, token)).await.expect("the log is one, and so are its states");
     }
 
     #[tokio::test]
@@ -255,7 +282,7 @@ mod tests {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::STORES);
         let store = created(&services, "acme").await;
-        services.write_schema(store, SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(store, SCHEMA.to_owned()).await.expect("valid");
         let before = touch(&services, store, TUPLE).await.expect("valid");
         let watch = Watch {
             start: WatchStart::Now,
@@ -263,32 +290,32 @@ mod tests {
             filters: Vec::new(),
             kinds: WatchKinds::default(),
         };
-        let mut events = services.watch(store, watch).await.expect("it is there");
+        let mut events = services.watches.watch(store, watch).await.expect("it is there");
 
-        services.delete_store(call(), &named("default")).await.expect_err("it is always there");
-        let (gone, _) = services.delete_store(call(), &named("acme")).await.expect("it is there");
+        services.stores.delete_store(call(), &named("default")).await.expect_err("it is always there");
+        let (gone, _) = services.stores.delete_store(call(), &named("acme")).await.expect("it is there");
         assert_eq!(gone.id, store.store);
         let code = |error: Error| error.code;
         // A client that had found it should look again, and finds none.
         assert_eq!(touch(&services, store, TUPLE).await.map_err(code), Err(ErrorCode::StoreGone));
         assert_eq!(check(&services, store, TUPLE).await.map_err(code), Err(ErrorCode::StoreGone));
         let exactly = Consistency::AtExactSnapshot(before.encode());
-        let reflected = services.reflect_schema(store, &exactly, Vec::new()).await;
+        let reflected = services.schemas.reflect_schema(store, &exactly, Vec::new()).await;
         assert_eq!(reflected.map(drop).map_err(code), Err(ErrorCode::StoreGone), "in no state of before either");
-        let found = services.find_store(&named("acme"), call().deadline).await;
+        let found = services.stores.find_store(&named("acme"), call().deadline).await;
         assert_eq!(found.map_err(code), Err(ErrorCode::UnknownStore));
         let ended = events.recv().await.expect("a last word").expect_err("nothing more can come");
         assert_eq!(ended.code, ErrorCode::UnknownStore);
         assert_eq!(
-            services.delete_store(call(), &named("acme")).await.map_err(code).map(drop),
+            services.stores.delete_store(call(), &named("acme")).await.map_err(code).map(drop),
             Err(ErrorCode::UnknownStore)
         );
 
         let again = created(&services, "acme").await;
         assert_ne!(again.store, store.store);
         assert_eq!(touch(&services, store, TUPLE).await.map_err(code), Err(ErrorCode::StoreGone));
-        let found = services.find_store(&named("acme"), call().deadline).await.expect("it was made again");
+        let found = services.stores.find_store(&named("acme"), call().deadline).await.expect("it was made again");
         assert_eq!(found.id, again.store);
-        assert_eq!(services.read_schema(again).await.map_err(code).map(drop), Err(ErrorCode::SchemaNotFound));
+        assert_eq!(services.schemas.read_schema(again).await.map_err(code).map(drop), Err(ErrorCode::SchemaNotFound));
     }
 }

@@ -46,9 +46,9 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
     let asked = key("document:all#view@user:b");
     let filter = TupleFilter { resource_type: Some(asked.resource.object_type.clone()), ..TupleFilter::default() };
     let read = ReadTuples { consistency: consistency.clone(), filter, limit: 0, cursor: None };
-    let read = services.read_tuples(call, read).await.expect("valid").pages;
+    let read = services.tuples.read_tuples(call, read).await.expect("valid").pages;
     let export = ExportTuples { page_tuples: 500, ..ExportTuples::default() };
-    let export = services.export_tuples(call, export).await.expect("valid").pages;
+    let export = services.tuples.export_tuples(call, export).await.expect("valid").pages;
     let question = ResourceQuestion {
         resource_type: asked.resource.object_type.clone(),
         permission: asked.relation.clone(),
@@ -63,7 +63,7 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
         cursor: None,
         contextual: Vec::new(),
     };
-    let resources = services.lookup_resources(call, resources).await.expect("valid").batches;
+    let resources = services.lookups.lookup_resources(call, resources).await.expect("valid").batches;
     let question = SubjectQuestion {
         resource: asked.resource,
         permission: asked.relation,
@@ -71,7 +71,7 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
         subject_relation: None,
     };
     let subjects = LookupSubjects { consistency, question, context, wildcards: true, contextual: Vec::new() };
-    let subjects = services.lookup_subjects(call, subjects).await.expect("valid").batches;
+    let subjects = services.lookups.lookup_subjects(call, subjects).await.expect("valid").batches;
     let (read, export, resources, subjects) = tokio::join!(
         drain(read, Vec::len),
         drain(export, |page| page.tuples.len()),
@@ -82,13 +82,13 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
 }
 
 async fn write_results(services: &Services) {
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let texts =
         (0..RESULTS).flat_map(|n| [format!("document:d{n}#viewer@user:b"), format!("document:all#viewer@user:u{n}")]);
     let updates: Vec<_> = texts.map(|text| update(UpdateKind::Touch, &text)).collect();
     for updates in updates.chunks(1000) {
         let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
-        services.write_tuples(call(), write).await.expect("valid");
+        services.tuples.write_tuples(call(), write).await.expect("valid");
     }
 }
 
@@ -123,7 +123,7 @@ async fn a_stream_that_does_not_end_by_its_deadline_says_so() {
     let kinds = WatchKinds::default();
     let watch = Watch { start: WatchStart::Now, object_types: Vec::new(), filters: Vec::new(), kinds };
     let late = Call { stream_deadline: Some(Instant::now() + Duration::from_millis(100)), ..call() };
-    let mut events = services.watch(late, watch).await.expect("begins");
+    let mut events = services.watches.watch(late, watch).await.expect("begins");
     assert_eq!(events.recv().await.expect("a last word").expect_err("late").code, ErrorCode::DeadlineExceeded);
     assert_eq!(events.recv().await, None);
 }
@@ -135,7 +135,7 @@ async fn a_filter_that_matches_little_finds_all_of_it() {
     let owned =
         ["document:d17#owner@user:b", "document:d3999#owner@user:b"].map(|text| update(UpdateKind::Touch, text));
     let write = WriteTuples { updates: owned.to_vec(), ..WriteTuples::default() };
-    services.write_tuples(call(), write).await.expect("valid");
+    services.tuples.write_tuples(call(), write).await.expect("valid");
     let owners = key("document:d17#owner@user:b");
     let filter = TupleFilter {
         resource_type: Some(owners.resource.object_type),
@@ -144,7 +144,7 @@ async fn a_filter_that_matches_little_finds_all_of_it() {
     };
     let consistency = Consistency::FullyConsistent;
     let read = ReadTuples { consistency, filter: filter.clone(), limit: 0, cursor: None };
-    let mut pages = services.read_tuples(call(), read).await.expect("valid").pages;
+    let mut pages = services.tuples.read_tuples(call(), read).await.expect("valid").pages;
     let mut found = Vec::new();
     while let Some(page) = pages.recv().await {
         found.extend(page.expect("no error").into_iter().map(|row| row.tuple.key.to_string()));
@@ -153,7 +153,7 @@ async fn a_filter_that_matches_little_finds_all_of_it() {
 
     let kinds = WatchKinds::default();
     let watch = Watch { start: WatchStart::Snapshot, object_types: Vec::new(), filters: vec![filter], kinds };
-    let mut events = services.watch(call(), watch).await.expect("begins");
+    let mut events = services.watches.watch(call(), watch).await.expect("begins");
     let mut told = 0;
     loop {
         match events.recv().await.expect("goes on").expect("no error") {

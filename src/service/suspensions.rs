@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, SubjectFilter, SubjectRelationFilter,
@@ -12,8 +13,8 @@ use quorate_core::model::{
 };
 use quorate_raft::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
 
-use crate::idempotency::settled;
-use crate::{Call, Services};
+use crate::Call;
+use crate::backend::{Backend, settled};
 
 /// The result of suspending subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,58 +48,75 @@ pub struct ListedSuspension {
 /// The position of a suspension in the list: its subject, and the entry that set its terms.
 pub type SuspensionPosition = (ObjectRef, Revision);
 
-impl Services {
+/// Suspends and resumes subjects.
+pub struct SuspensionService {
+    backend: Arc<Backend>,
+}
+
+impl SuspensionService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Suspends `subjects` in the store of the call, or in all stores.
-    pub async fn suspend(
+    pub fn suspend(
         &self,
         call: Call,
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         terms: SuspensionTerms,
-    ) -> Result<SuspendAnswer, Error> {
-        check_reason(&terms.reason)?;
-        let now = self.views()?.now();
-        if terms.until.is_some_and(|until| until <= now) {
-            const MESSAGE: &str =
-                "nobody was suspended: the end of the suspension is in the past; name a later time, or none";
-            return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
-        }
-        let change = SuspensionChange::Suspend(Arc::new(terms));
-        let (zookie, _) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
-        // They are suspended, whatever becomes of this.
-        let unknown = if all_stores { None } else { self.unknown_subjects(call, zookie.revision, subjects).await.ok() };
-        Ok(SuspendAnswer { zookie, unknown: unknown.unwrap_or_default() })
+    ) -> BoxFuture<'_, Result<SuspendAnswer, Error>> {
+        Box::pin(async move {
+            check_reason(&terms.reason)?;
+            let now = self.backend.views()?.now();
+            if terms.until.is_some_and(|until| until <= now) {
+                const MESSAGE: &str =
+                    "nobody was suspended: the end of the suspension is in the past; name a later time, or none";
+                return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
+            }
+            let change = SuspensionChange::Suspend(Arc::new(terms));
+            let (zookie, _) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
+            // They are suspended, whatever becomes of this.
+            let unknown =
+                if all_stores { None } else { self.unknown_subjects(call, zookie.revision, subjects).await.ok() };
+            Ok(SuspendAnswer { zookie, unknown: unknown.unwrap_or_default() })
+        })
     }
 
     /// Ends the suspensions of `subjects` that `origin` has made for the store of the call, or for all stores.
-    pub async fn resume(
+    pub fn resume(
         &self,
         call: Call,
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         origin: Option<SourceName>,
-    ) -> Result<ResumeAnswer, Error> {
-        let change = SuspensionChange::Resume { origin };
-        let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
-        let wanted = move |suspension: &Suspension| subjects.contains(&suspension.subject);
-        let remaining = self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), wanted).await;
-        let remaining = remaining.map_err(|error| {
-            let message = format!("the suspensions have ended, but it is unknown whether others remain: {error}");
-            Error::new(ErrorCode::OutcomeUnknown, message)
-        })?;
-        Ok(ResumeAnswer { zookie, ended, remaining })
+    ) -> BoxFuture<'_, Result<ResumeAnswer, Error>> {
+        Box::pin(async move {
+            let change = SuspensionChange::Resume { origin };
+            let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
+            let wanted = move |suspension: &Suspension| subjects.contains(&suspension.subject);
+            let remaining =
+                self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), wanted).await;
+            let remaining = remaining.map_err(|error| {
+                let message = format!("the suspensions have ended, but it is unknown whether others remain: {error}");
+                Error::new(ErrorCode::OutcomeUnknown, message)
+            })?;
+            Ok(ResumeAnswer { zookie, ended, remaining })
+        })
     }
 
     /// A page of the suspensions that hold in the store of the call, or in any. If it is full, more may follow.
-    pub async fn list_suspensions(
+    pub fn list_suspensions(
         &self,
         call: Call,
         all_stores: bool,
         after: Option<SuspensionPosition>,
-    ) -> Result<Vec<ListedSuspension>, Error> {
-        let wanted =
-            move |it: &Suspension| after.as_ref().is_none_or(|after| (&it.subject, it.from) > (&after.0, after.1));
-        self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+    ) -> BoxFuture<'_, Result<Vec<ListedSuspension>, Error>> {
+        Box::pin(async move {
+            let wanted =
+                move |it: &Suspension| after.as_ref().is_none_or(|after| (&it.subject, it.from) > (&after.0, after.1));
+            self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+        })
     }
 
     async fn change_suspensions(
@@ -109,9 +127,11 @@ impl Services {
         change: SuspensionChange,
     ) -> Result<(Zookie, u64), Error> {
         check_subjects(&subjects)?;
-        self.require_level(call.deadline, FeatureLevel::SUSPENSIONS, "nothing was changed: suspensions need").await?;
+        self.backend
+            .require_level(call.deadline, FeatureLevel::SUSPENSIONS, "nothing was changed: suspensions need")
+            .await?;
         let scope = if all_stores { SuspensionScope::AllStores } else { SuspensionScope::Store(call.store) };
-        let applied = self.propose(call, ChangeSuspensions { scope, subjects, change }.into()).await?;
+        let applied = self.backend.propose(call, ChangeSuspensions { scope, subjects, change }.into()).await?;
         let settled = settled::<ChangeSuspensions>(applied)?;
         let ended = settled.outcome.map_err(|TooManySuspensions { limit }| {
             let message = format!(
@@ -120,7 +140,7 @@ impl Services {
             );
             Error::new(ErrorCode::ResourceExhausted, message).with("limit", "suspensions")
         })?;
-        Ok((self.written(call.store, settled.revision, settled.repeated)?.zookie, ended))
+        Ok((self.backend.written(call.store, settled.revision, settled.repeated)?.zookie, ended))
     }
 
     /// The first of the `wanted` suspensions in force.
@@ -131,8 +151,8 @@ impl Services {
         requirement: Requirement,
         wanted: impl Fn(&Suspension) -> bool + Send + 'static,
     ) -> Result<Vec<ListedSuspension>, Error> {
-        self.read_context(call, requirement).await?;
-        let views = Arc::clone(self.views()?);
+        self.backend.read_context(call, requirement).await?;
+        let views = Arc::clone(self.backend.views()?);
         let list = move || {
             let history = views.suspensions();
             let scopes: Vec<SuspensionScope> =
@@ -158,7 +178,7 @@ impl Services {
             }
             Ok(listed)
         };
-        self.pool.run(call.deadline, list).await
+        self.backend.pool.run(call.deadline, list).await
     }
 
     /// The `subjects` that no relationship has as its subject.
@@ -168,7 +188,7 @@ impl Services {
         at: Revision,
         subjects: BTreeSet<ObjectRef>,
     ) -> Result<Vec<ObjectRef>, Error> {
-        let view = self.views()?.view(call.store, Requirement::AtLeastAsFresh(at), call.deadline).await?;
+        let view = self.backend.views()?.view(call.store, Requirement::AtLeastAsFresh(at), call.deadline).await?;
         let search = move || {
             let tuples = view.tuples();
             let mut unknown = Vec::new();
@@ -184,7 +204,7 @@ impl Services {
             }
             Ok(unknown)
         };
-        self.pool.run(call.deadline, search).await
+        self.backend.pool.run(call.deadline, search).await
     }
 }
 

@@ -21,6 +21,7 @@ use quorate_runtime::clock::wall_clock;
 use quorate_storage::store::{ExpiredChanges, KeyValues, MemoryStore, ReadView, StateBatch, StateStore, StoreCatalog};
 use tokio::sync::watch;
 
+use crate::backend::Backend;
 use crate::{Call, Past, ServiceLimits, Services, StalenessBound};
 
 /// The lineage of every [`TestNode`].
@@ -73,9 +74,9 @@ impl TestNode {
 
     /// The same, but streams end soon if their reader reads nothing.
     pub fn start_impatient() -> (Arc<Self>, Arc<Services>) {
-        let mut services = Services::new(limits());
-        services.reader_patience = Duration::from_millis(200);
-        Self::start_with(services)
+        let mut backend = Backend::new(limits());
+        backend.reader_timeout = Duration::from_millis(200);
+        Self::start_with(Services::with_backend(backend))
     }
 
     /// A member that `services` are attached to.

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource, Zookie, ZookieError, ZookieOrigin};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -19,12 +20,13 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::Call;
+use crate::backend::Backend;
+use crate::consistency::lost;
 use crate::evaluation_pool::EvaluationPool;
-use crate::read_context::lost;
 use crate::stores::deleted;
 use crate::stream_sender::{StreamError, StreamSender};
 use crate::tuples::validation;
-use crate::{Call, Services};
 
 /// Messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -104,56 +106,68 @@ pub enum WatchEvent {
 /// The messages of a watch. Ends only with an error, or when it is dropped.
 pub type WatchStream = mpsc::Receiver<Result<WatchEvent, Error>>;
 
-impl Services {
+/// Streams changes to watchers.
+pub struct WatchService {
+    backend: Arc<Backend>,
+}
+
+impl WatchService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Begins to watch. `RevisionExpired` means that the start is older than the retained history.
-    pub async fn watch(&self, call: Call, watch: Watch) -> Result<WatchStream, Error> {
-        check_shape(&watch)?;
-        let lineage = self.lineage()?;
-        let requirement = match &watch.start {
-            WatchStart::Now | WatchStart::Snapshot => Requirement::FullyConsistent,
-            WatchStart::After(token) => {
-                let zookie = start_zookie(token, call.store)?;
-                Requirement::AtLeastAsFresh(start_revision(zookie, self.views()?.zookie_origin(zookie)?)?)
-            }
-        };
-        let read_context = self.read_context(call, requirement).await?;
-        let store = read_context.store;
-        let view = Arc::clone(&read_context.view);
-        let filters = watch.filters.clone();
-        let check_names = move || {
-            let ready = read_context.schema()?;
-            filters.iter().try_for_each(|filter| ready.schema().check_filter(filter))
-        };
-        self.pool.run(call.deadline, check_names).await?;
-        let changes = self.changes()?;
-        let (from, snapshot) = match (&watch.start, requirement) {
-            (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) if Mutant::WatchOffByOne.is_on() => {
-                (Revision::new(start.index() + 1), None)
-            }
-            (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) => (start, None),
-            (WatchStart::Snapshot, _) => (view.revision(), Some(view)),
-            (WatchStart::Now | WatchStart::After(_), _) => (view.revision(), None),
-        };
-        // If the start is too old, the call fails at once, and not the stream.
-        let source = Arc::clone(&changes);
-        let first = self.pool.run(call.deadline, move || source.changes(store, from, TRANSACTIONS_AT_ONCE)).await?;
-        let terms = self.stream_terms(call, "continue after the last token");
-        let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
-        let watcher = Watcher {
-            pool: self.pool.clone(),
-            read_timeout: self.limits.request_timeout,
-            stopping: self.stopping.clone(),
-            changes,
-            store,
-            lineage,
-            wanted: watch,
-            views: Arc::clone(self.views()?),
-        };
-        tokio::spawn(async move {
-            let ended = watcher.run(&outlet, from, snapshot, first).await;
-            outlet.end(ended);
-        });
-        Ok(events)
+    pub fn watch(&self, call: Call, watch: Watch) -> BoxFuture<'_, Result<WatchStream, Error>> {
+        Box::pin(async move {
+            check_shape(&watch)?;
+            let lineage = self.backend.lineage()?;
+            let requirement = match &watch.start {
+                WatchStart::Now | WatchStart::Snapshot => Requirement::FullyConsistent,
+                WatchStart::After(token) => {
+                    let zookie = start_zookie(token, call.store)?;
+                    Requirement::AtLeastAsFresh(start_revision(zookie, self.backend.views()?.zookie_origin(zookie)?)?)
+                }
+            };
+            let read_context = self.backend.read_context(call, requirement).await?;
+            let store = read_context.store;
+            let view = Arc::clone(&read_context.view);
+            let filters = watch.filters.clone();
+            let check_names = move || {
+                let ready = read_context.schema()?;
+                filters.iter().try_for_each(|filter| ready.schema().check_filter(filter))
+            };
+            self.backend.pool.run(call.deadline, check_names).await?;
+            let changes = self.backend.changes()?;
+            let (from, snapshot) = match (&watch.start, requirement) {
+                (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) if Mutant::WatchOffByOne.is_on() => {
+                    (Revision::new(start.index() + 1), None)
+                }
+                (WatchStart::After(_), Requirement::AtLeastAsFresh(start)) => (start, None),
+                (WatchStart::Snapshot, _) => (view.revision(), Some(view)),
+                (WatchStart::Now | WatchStart::After(_), _) => (view.revision(), None),
+            };
+            // If the start is too old, the call fails at once, and not the stream.
+            let source = Arc::clone(&changes);
+            let first =
+                self.backend.pool.run(call.deadline, move || source.changes(store, from, TRANSACTIONS_AT_ONCE)).await?;
+            let terms = self.backend.stream_terms(call, "continue after the last token");
+            let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+            let watcher = Watcher {
+                pool: self.backend.pool.clone(),
+                read_timeout: self.backend.limits.request_timeout,
+                stopping: self.backend.stopping.clone(),
+                changes,
+                store,
+                lineage,
+                wanted: watch,
+                views: Arc::clone(self.backend.views()?),
+            };
+            tokio::spawn(async move {
+                let ended = watcher.run(&outlet, from, snapshot, first).await;
+                outlet.end(ended);
+            });
+            Ok(events)
+        })
     }
 }
 

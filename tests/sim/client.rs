@@ -83,15 +83,15 @@ fn request_of(store: StoreId, ask: Ask) -> Request {
             let call = call(store, StalenessBound::None);
             let (zookie, replayed, count, cursor) = match ask {
                 Ask::Write(write) => {
-                    let written = services.write_tuples(call, write).await?;
+                    let written = services.tuples.write_tuples(call, write).await?;
                     (written.zookie, written.replayed, None, None)
                 }
                 Ask::Schema(schema) => {
-                    let written = services.write_schema(call, schema).await?;
+                    let written = services.schemas.write_schema(call, schema).await?;
                     (written.zookie, written.replayed, None, None)
                 }
                 Ask::Delete(delete) => {
-                    let deleted = services.delete_tuples(call, *delete).await?;
+                    let deleted = services.tuples.delete_tuples(call, *delete).await?;
                     (deleted.zookie, deleted.replayed, Some(deleted.count), deleted.cursor)
                 }
             };
@@ -244,7 +244,7 @@ impl Clients {
         let begun = self.net.moment();
         let request: Request = Box::new(move |services| {
             async move {
-                let answer = services.check(call(store, staleness), &consistency, item, Explain::No).await?;
+                let answer = services.checks.check(call(store, staleness), &consistency, item, Explain::No).await?;
                 let verdict = match answer.answer.decision {
                     Decision::Allowed => Verdict::Allowed,
                     Decision::Denied => Verdict::Denied,

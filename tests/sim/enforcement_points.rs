@@ -50,7 +50,7 @@ impl Clients {
             let request: Request = Box::new(move |services| {
                 async move {
                     let call = call(written.store, StalenessBound::None);
-                    Ok(Answer::Enforced(services.enforced(call, written).await?.enforced))
+                    Ok(Answer::Enforced(services.enforcement.enforced(call, written).await?.enforced))
                 }
                 .boxed()
             });
@@ -153,7 +153,7 @@ impl Process {
         Box::new(move |services| {
             async move {
                 let words = UnboundedReceiverStream::new(heard).map(Ok).boxed();
-                let mut told = services.follow(call(store, StalenessBound::None), follow, words).await?;
+                let mut told = services.enforcement.follow(call(store, StalenessBound::None), follow, words).await?;
                 tokio::spawn(async move {
                     while let Some(event) = told.recv().await {
                         if !net.stream(node, stream, Some(event.map(Event::Point))) {

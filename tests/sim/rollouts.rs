@@ -56,11 +56,11 @@ impl Clients {
             async move {
                 let call = call(store, StalenessBound::None);
                 let done = match step {
-                    Step::Keep(text) => services.keep_schema(call, text).await,
-                    Step::Start(version, by, share) => services.start_rollout(call, version, by, share).await,
-                    Step::Share(share) => services.step_rollout(call, share).await,
-                    Step::Finish => services.finish_rollout(call).await,
-                    Step::Back => services.stop_rollout(call).await,
+                    Step::Keep(text) => services.releases.keep_schema(call, text).await,
+                    Step::Start(version, by, share) => services.releases.start_rollout(call, version, by, share).await,
+                    Step::Share(share) => services.releases.step_rollout(call, share).await,
+                    Step::Finish => services.releases.finish_rollout(call).await,
+                    Step::Back => services.releases.stop_rollout(call).await,
                 };
                 Ok(Answer::Released(done?.version))
             }

@@ -167,7 +167,7 @@ impl ConnectorSession {
         let viewer = TypeRelation { object_type: object_type.expect("valid"), relation: relation.expect("valid") };
         let call = self.call;
         let relations = BTreeSet::from([viewer]);
-        self.services.register_source(call, source.clone(), relations.clone()).await?;
+        self.services.sources.register_source(call, source.clone(), relations.clone()).await?;
         let open = OpenRequest {
             source: source.clone(),
             holder: self.holder.to_owned(),
@@ -177,14 +177,16 @@ impl ConnectorSession {
             hold_ms: 1_000,
             take_over: self.take_over,
         };
-        let OpenResult::Yes { epoch, position: mut from, phase, .. } = self.services.open_source(call, open).await?
+        let OpenResult::Yes { epoch, position: mut from, phase, .. } =
+            self.services.sources.open_source(call, open).await?
         else {
             return Ok(None);
         };
         let session = SourceLeaseToken { epoch, holder: self.holder.to_owned() };
         if matches!(phase, Phase::Due | Phase::Sending) {
             from = position(0);
-            let begun = self.services.begin_reconcile(call, source.clone(), session.clone(), from.clone()).await?;
+            let begun =
+                self.services.sources.begin_reconcile(call, source.clone(), session.clone(), from.clone()).await?;
             if begun.is_err() {
                 return Ok(None);
             }
@@ -207,7 +209,7 @@ impl ConnectorSession {
             complete_to: 0,
             settled_below: 0,
         };
-        let zookie = match self.services.ingest(call, ingest).await? {
+        let zookie = match self.services.sources.ingest(call, ingest).await? {
             IngestResult::Stored { zookie, .. } => zookie,
             IngestResult::Elsewhere(_)
             | IngestResult::Lost(_)
@@ -218,7 +220,7 @@ impl ConnectorSession {
         };
         let consistency = Consistency::AtExactSnapshot(zookie.encode());
         let read = ReadTuples { consistency, filter: filter_of_relation("viewer"), limit: 0, cursor: None };
-        let mut pages = self.services.read_tuples(call, read).await?.pages;
+        let mut pages = self.services.tuples.read_tuples(call, read).await?.pages;
         let mut found = BTreeSet::new();
         while let Some(page) = pages.recv().await {
             found.extend(page?.into_iter().map(|row| row.tuple.key));
@@ -233,7 +235,7 @@ impl ConnectorSession {
             let source = source.clone();
             let session = session.clone();
             let request = SweepRequest { source, session, version: 0, share: 0, confirmed: true, cursor };
-            match self.services.sweep(self.call, request).await? {
+            match self.services.sources.sweep(self.call, request).await? {
                 SweepAnswer::Swept(swept) if swept.done => return Ok(true),
                 SweepAnswer::Swept(swept) => cursor = swept.cursor,
                 SweepAnswer::Lost(_) | SweepAnswer::Asks(_) => return Ok(false),

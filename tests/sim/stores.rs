@@ -66,11 +66,11 @@ impl Clients {
             let request: Request = Box::new(move |services| {
                 async move {
                     let call = call(StoreId::DEFAULT, StalenessBound::None);
-                    let store = match services.create_store(call, name, Language::Spicedb).await {
+                    let store = match services.stores.create_store(call, name, Language::Spicedb).await {
                         Ok(created) => created.store,
                         // An attempt without an answer has created it.
                         Err(error) if error.code == ErrorCode::StoreExists => {
-                            services.find_store(&called, call.deadline).await?
+                            services.stores.find_store(&called, call.deadline).await?
                         }
                         Err(error) => return Err(error),
                     };
@@ -92,7 +92,7 @@ impl Clients {
             let request: Request = Box::new(move |services| {
                 async move {
                     let call = call(StoreId::DEFAULT, StalenessBound::None);
-                    Ok(Answer::Store(services.delete_store(call, &called).await?.0))
+                    Ok(Answer::Store(services.stores.delete_store(call, &called).await?.0))
                 }
                 .boxed()
             });

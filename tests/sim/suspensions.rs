@@ -87,7 +87,10 @@ impl Clients {
             let store = self.store.id;
             let request: Request = Box::new(move |services| {
                 async move {
-                    services.resume(call(store, StalenessBound::None), all_stores, [subject].into(), origin).await?;
+                    services
+                        .suspensions
+                        .resume(call(store, StalenessBound::None), all_stores, [subject].into(), origin)
+                        .await?;
                     Ok(Answer::Enforced(false))
                 }
                 .boxed()
@@ -103,8 +106,8 @@ impl Clients {
         let request: Request = Box::new(move |services| {
             async move {
                 let call = Call { deadline: monotonic() + DEADLINE, ..call(store, StalenessBound::None) };
-                let zookie = services.suspend(call, all_stores, subjects, terms).await?.zookie;
-                Ok(if services.enforced(call, zookie).await?.enforced {
+                let zookie = services.suspensions.suspend(call, all_stores, subjects, terms).await?.zookie;
+                Ok(if services.enforcement.enforced(call, zookie).await?.enforced {
                     Answer::Changed { zookie, replayed: false, count: None, cursor: None }
                 } else {
                     Answer::Enforced(false)

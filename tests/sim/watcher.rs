@@ -59,7 +59,7 @@ impl Clients {
         let store = self.store.id;
         Box::new(move |services| {
             async move {
-                let mut told = services.watch(call(store, StalenessBound::None), watch).await?;
+                let mut told = services.watches.watch(call(store, StalenessBound::None), watch).await?;
                 tokio::spawn(async move {
                     while let Some(event) = told.recv().await {
                         if !net.stream(node, stream, Some(event.map(Event::Watch))) {

@@ -41,7 +41,7 @@ impl ConsistencyService for Consistency {
         let item = to_check_item(call.language, resource, &permission, subject, context.as_ref()).map_err(to_status)?;
         note_what(|| summary::check(&item));
         binding.require(&item.resource.object_type).map_err(to_status)?;
-        let answer = self.services.check_content_change(call, item).await.map_err(to_status)?;
+        let answer = self.services.checks.check_content_change(call, item).await.map_err(to_status)?;
         Ok(Response::new(from_content_change(&answer)))
     }
 
@@ -50,7 +50,7 @@ impl ConsistencyService for Consistency {
         request: Request<wire::GetFloorsRequest>,
     ) -> Result<Response<wire::GetFloorsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let answer = self.services.read_floors(call).await.map_err(to_status)?;
+        let answer = self.services.floors.read_floors(call).await.map_err(to_status)?;
         Ok(Response::new(wire::GetFloorsResponse {
             version: answer.floors.version.index(),
             floors: answer.floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).collect(),
@@ -66,7 +66,8 @@ impl ConsistencyService for Consistency {
         let wire::SetFloorsRequest { expected_version, floors } = request.into_inner();
         let floors = to_floors(call.language, floors).map_err(to_status)?;
         note_what(|| summary::floors(floors.iter()));
-        let set = self.services.set_floors(call, Revision::new(expected_version), floors).await.map_err(to_status)?;
+        let set =
+            self.services.floors.set_floors(call, Revision::new(expected_version), floors).await.map_err(to_status)?;
         Ok(Response::new(wire::SetFloorsResponse { version: set.revision.index(), set_at: Some(to_zed_token(set)) }))
     }
 }

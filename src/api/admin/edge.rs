@@ -68,7 +68,7 @@ impl EdgeService for Edge {
         // A point that disconnects in the middle has made no error.
         let words = words.take_while(|word| std::future::ready(word.is_ok()));
         let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_word).boxed();
-        let events = self.services.follow(call, follow, words).await.map_err(to_status)?;
+        let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
         let responses = ReceiverStream::new(events).map(|event| event.map(from_event).map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }
@@ -78,7 +78,7 @@ impl EdgeService for Edge {
         request: Request<wire::ListPointsRequest>,
     ) -> Result<Response<wire::ListPointsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let list = self.services.list_points(call).await.map_err(to_status)?;
+        let list = self.services.enforcement.list_points(call).await.map_err(to_status)?;
         let points = list.points.into_iter().map(from_status).collect();
         let modes = from_modes(&list.modes).modes;
         Ok(Response::new(wire::ListPointsResponse { points, index: list.index.index(), modes }))
@@ -100,7 +100,7 @@ impl EdgeService for Edge {
             json!({ "type": resource_type.as_str(), "mode": mode })
         });
         binding.require(&resource_type).map_err(to_status)?;
-        let zookie = self.services.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
+        let zookie = self.services.enforcement.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
         let response = Response::new(wire::SetPointModeResponse { zookie: zookie.encode() });
         Ok(awaits.answer(&self.services, call, zookie, response).await)
     }
@@ -112,7 +112,7 @@ impl EdgeService for Edge {
         let call = call(&self.services, &request).await?;
         let instance = request.into_inner().instance;
         note_what(|| json!({ "point": format!("{instance:016x}") }));
-        self.services.remove_point(call, instance).await.map_err(to_status)?;
+        self.services.enforcement.remove_point(call, instance).await.map_err(to_status)?;
         Ok(Response::new(wire::RemovePointResponse {}))
     }
 
@@ -122,7 +122,7 @@ impl EdgeService for Edge {
     ) -> Result<Response<wire::WaitEnforcedResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let zookie = Zookie::decode(&request.into_inner().zookie).map_err(|error| to_status(error.into()))?;
-        let found = self.services.enforced(call, zookie).await.map_err(to_status)?;
+        let found = self.services.enforcement.enforced(call, zookie).await.map_err(to_status)?;
         Ok(Response::new(wire::WaitEnforcedResponse {
             enforced: found.enforced,
             missing_count: u32::try_from(found.missing.len()).unwrap_or(u32::MAX),
@@ -141,7 +141,7 @@ impl EdgeService for Edge {
         let bounds = bounds(request.extensions());
         let wire::DigestScopeRequest { questions, index } = request.into_inner();
         let questions = to_questions(call.language, questions).map_err(to_status)?;
-        let digest = self.services.digest_scope(call, questions, Revision::new(index), &bounds).await;
+        let digest = self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds).await;
         let digest = digest.map_err(to_status)?;
         let sum = digest.to_bytes().to_vec();
         let relationships = digest.relationships();
@@ -312,7 +312,7 @@ mod tests {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::LANGUAGES);
         let name = StoreName::new("wiki").expect("valid");
-        services.create_store(testing::call(), name, Language::Openfga).await.expect("a new name");
+        services.stores.create_store(testing::call(), name, Language::Openfga).await.expect("a new name");
         let edge = Edge::new(services);
         for (store, resource_type, expected) in [
             ("default", "document", Ok(())),

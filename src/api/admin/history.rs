@@ -46,7 +46,7 @@ impl HistoryService for History {
         note_what(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let TupleLog { tuples, cursor, zookie, raised } =
-            self.services.read_log(call, read).await.map_err(to_status)?;
+            self.services.history.read_log(call, read).await.map_err(to_status)?;
         let relationships = tuples.into_iter().map(from_logged).collect();
         let cursor = cursor.unwrap_or_default();
         Ok(respond(
@@ -63,7 +63,8 @@ impl HistoryService for History {
         let awaits = awaits(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
         note_what(|| json!({ "undo": undo.zookie, "dry_run": undo.dry_run }));
-        let UndoAnswer { tuples, write, cursor, zookie } = self.services.undo(call, undo).await.map_err(to_status)?;
+        let UndoAnswer { tuples, write, cursor, zookie } =
+            self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
         let answer = wire::UndoRelationshipsResponse {

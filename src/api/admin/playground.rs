@@ -21,14 +21,14 @@ pub(super) async fn validate(
     let wire::ValidateFilesRequest { files, split } = request.into_inner();
     let files = SentFiles(files.into_iter().map(|file| (file.name, file.text)).collect());
     let answer = if split {
-        match services.split_file(call, files).await.map_err(to_status)? {
+        match services.playground.split_file(call, files).await.map_err(to_status)? {
             Ok(sections) => {
                 wire::ValidateFilesResponse { sections: Some(from_sections(sections)), ..Default::default() }
             }
             Err(problem) => from_report(problem.into()),
         }
     } else {
-        from_report(services.validate_files(call, files).await.map_err(to_status)?)
+        from_report(services.playground.validate_files(call, files).await.map_err(to_status)?)
     };
     Ok(Response::new(answer))
 }

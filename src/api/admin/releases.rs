@@ -22,7 +22,8 @@ pub(super) async fn keep(
     let key = idempotency_key(request.metadata())?;
     let new = WriteSchema { text: request.into_inner().schema, key };
     note_what(|| summary::schema(&new.text, new.key.as_ref()));
-    let ReleasedSchema { version, zookie, replayed } = services.keep_schema(call, new).await.map_err(to_status)?;
+    let ReleasedSchema { version, zookie, replayed } =
+        services.releases.keep_schema(call, new).await.map_err(to_status)?;
     let message = wire::KeepSchemaResponse { version: version.to_string(), zookie: zookie.encode() };
     Ok(answer(message, replayed))
 }
@@ -34,7 +35,7 @@ pub(super) async fn release(
     let call = call(services, &request).await?;
     let version = to_version(&request.into_inner().version)?;
     note_what(|| summary::schema_version(Some(version), None));
-    let zookie = services.release_schema(call, version).await.map_err(to_status)?.zookie.encode();
+    let zookie = services.releases.release_schema(call, version).await.map_err(to_status)?.zookie.encode();
     Ok(Response::new(wire::ReleaseSchemaResponse { zookie }))
 }
 
@@ -45,7 +46,7 @@ pub(super) async fn retire(
     let call = call(services, &request).await?;
     let version = to_version(&request.into_inner().version)?;
     note_what(|| summary::schema_version(Some(version), None));
-    let zookie = services.retire_schema(call, version).await.map_err(to_status)?.zookie.encode();
+    let zookie = services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie.encode();
     Ok(Response::new(wire::RetireSchemaResponse { zookie }))
 }
 
@@ -54,7 +55,7 @@ pub(super) async fn rollout(
     request: Request<wire::GetRolloutRequest>,
 ) -> Answer<wire::GetRolloutResponse> {
     let call = call(services, &request).await?;
-    let (rollout, zookie) = services.rollout(call).await.map_err(to_status)?;
+    let (rollout, zookie) = services.releases.rollout(call).await.map_err(to_status)?;
     Ok(Response::new(wire::GetRolloutResponse { rollout: rollout.map(from_rollout), zookie: zookie.encode() }))
 }
 
@@ -76,7 +77,7 @@ pub(super) async fn start(
     let version = to_version(&request.version)?;
     let share = to_share(request.share)?;
     note_what(|| summary::schema_version(Some(version), Some(share)));
-    let zookie = services.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
+    let zookie = services.releases.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::StartRolloutResponse { zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
 }
@@ -89,7 +90,7 @@ pub(super) async fn step(
     let awaits = awaits(request.metadata())?;
     let share = to_share(request.into_inner().share)?;
     note_what(|| summary::schema_version(None, Some(share)));
-    let (version, zookie) = noted_version(services.step_rollout(call, share).await)?;
+    let (version, zookie) = noted_version(services.releases.step_rollout(call, share).await)?;
     let response = Response::new(wire::StepRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
 }
@@ -100,7 +101,7 @@ pub(super) async fn finish(
 ) -> Answer<wire::FinishRolloutResponse> {
     let call = call(services, &request).await?;
     let awaits = awaits(request.metadata())?;
-    let (version, zookie) = noted_version(services.finish_rollout(call).await)?;
+    let (version, zookie) = noted_version(services.releases.finish_rollout(call).await)?;
     let response = Response::new(wire::FinishRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
 }
@@ -111,7 +112,7 @@ pub(super) async fn stop(
 ) -> Answer<wire::StopRolloutResponse> {
     let call = call(services, &request).await?;
     let awaits = awaits(request.metadata())?;
-    let (version, zookie) = noted_version(services.stop_rollout(call).await)?;
+    let (version, zookie) = noted_version(services.releases.stop_rollout(call).await)?;
     let response = Response::new(wire::StopRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
 }

@@ -33,7 +33,7 @@ impl SchemaPlanService for SchemaPlanning {
         request: Request<wire::PlanSchemaRequest>,
     ) -> Result<Response<wire::PlanSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let plan = self.services.plan_schema(call, request.into_inner().schema).await.map_err(to_status)?;
+        let plan = self.services.schemas.plan_schema(call, request.into_inner().schema).await.map_err(to_status)?;
         Ok(Response::new(from_plan(plan, call.language)))
     }
 
@@ -67,7 +67,7 @@ impl SchemaVersionService for SchemaHistory {
         let before = if before.is_empty() { None } else { Some(before.parse::<SchemaVersionId>().map_err(to_status)?) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let SchemaVersions { versions, kept, rollout, zookie } =
-            self.services.schema_versions(call, before, limit).await.map_err(to_status)?;
+            self.services.versions.schema_versions(call, before, limit).await.map_err(to_status)?;
         Ok(Response::new(wire::ListSchemaVersionsResponse {
             versions: versions.into_iter().map(from_version).collect(),
             zookie: zookie.encode(),
@@ -82,7 +82,7 @@ impl SchemaVersionService for SchemaHistory {
     ) -> Result<Response<wire::ReadSchemaVersionResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let id = request.into_inner().id.parse::<SchemaVersionId>().map_err(to_status)?;
-        let text = self.services.read_schema_version(call, id).await.map_err(to_status)?;
+        let text = self.services.versions.read_schema_version(call, id).await.map_err(to_status)?;
         Ok(Response::new(wire::ReadSchemaVersionResponse { schema: text.as_ref().to_owned() }))
     }
 
@@ -95,7 +95,7 @@ impl SchemaVersionService for SchemaHistory {
         let parse = |id: String| id.parse::<SchemaVersionId>().map_err(to_status);
         let from = parse(from)?;
         let to = parse(to)?;
-        let changes = self.services.diff_schema_versions(call, from, to).await.map_err(to_status)?;
+        let changes = self.services.versions.diff_schema_versions(call, from, to).await.map_err(to_status)?;
         let changes = changes.into_iter().map(|change| from_planned(change, call.language)).collect();
         Ok(Response::new(wire::DiffSchemaVersionsResponse { changes }))
     }

@@ -44,7 +44,7 @@ impl SchemaShadowService for Shadows {
         let share = RolloutShare::new(share).filter(|share| *share != RolloutShare::NONE);
         let share = share.ok_or_else(|| to_status(Error::new(ErrorCode::InvalidArgument, SHARE)))?;
         note_what(|| json!({ "shadow": name_of(&other), "share": share.to_string() }));
-        let tried = self.services.start_shadow(call, other, share).await.map_err(to_status)?;
+        let tried = self.services.shadows.start_shadow(call, other, share).await.map_err(to_status)?;
         Ok(Response::new(wire::StartShadowResponse { shadow: Some(from_tried(tried)) }))
     }
 
@@ -53,7 +53,7 @@ impl SchemaShadowService for Shadows {
         request: Request<wire::StopShadowRequest>,
     ) -> Result<Response<wire::StopShadowResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let stopped = self.services.stop_shadow(call).await.map_err(to_status)?;
+        let stopped = self.services.shadows.stop_shadow(call).await.map_err(to_status)?;
         note_answer(|| json!({ "stopped": stopped.as_ref().map(|tried| &tried.name) }));
         Ok(Response::new(wire::StopShadowResponse { shadow: stopped.map(from_tried) }))
     }
@@ -64,7 +64,7 @@ impl SchemaShadowService for Shadows {
     ) -> Result<Response<wire::GetShadowResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let ShadowReport { tried, compared, dropped, differences } =
-            self.services.shadow_report(call).await.map_err(to_status)?;
+            self.services.shadows.shadow_report(call).await.map_err(to_status)?;
         let status = self.cluster.status().await.map_err(to_status)?;
         let node = |member: quorate_service::MemberStatus| wire::ShadowNode {
             node_id: member.node_id,
@@ -87,7 +87,7 @@ impl SchemaShadowService for Shadows {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
-        let differences = self.services.shadow_differences(call).await.map_err(to_status)?;
+        let differences = self.services.shadows.shadow_differences(call).await.map_err(to_status)?;
         let differences = differences.into_iter().map(|difference| from_difference(0, difference, recipient)).collect();
         Ok(Response::new(wire::ListShadowDifferencesResponse { differences }))
     }
@@ -104,7 +104,7 @@ impl SchemaShadowService for Shadows {
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let items = to_check_items(call.language, &items).map_err(to_status)?;
         require_checks(&binding, &items).map_err(to_status)?;
-        let compared = self.services.compare_checks(call, &consistency, other, items).await.map_err(to_status)?;
+        let compared = self.services.shadows.compare_checks(call, &consistency, other, items).await.map_err(to_status)?;
         let differences =
             compared.differences.into_iter().map(|(at, difference)| from_difference(at, difference, recipient));
         Ok(Response::new(wire::CheckUnderSchemaResponse {

@@ -45,7 +45,8 @@ impl StoreService for Stores {
         let wire::ListStoresRequest { after, limit } = request.into_inner();
         let after = if after.is_empty() { None } else { Some(to_name(&after).map_err(to_status)?) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let StoreList { stores, zookie } = self.services.list_stores(call, after, limit).await.map_err(to_status)?;
+        let StoreList { stores, zookie } =
+            self.services.stores.list_stores(call, after, limit).await.map_err(to_status)?;
         let stores = stores.into_iter().map(from_store).collect();
         Ok(Response::new(wire::ListStoresResponse { stores, zookie: zookie.encode() }))
     }
@@ -59,7 +60,7 @@ impl StoreService for Stores {
         let name = to_name(&name).map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
         note_what(|| json!({ "name": name.as_str(), "language": language.name() }));
-        let created = self.services.create_store(call, name, language).await;
+        let created = self.services.stores.create_store(call, name, language).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }
@@ -71,7 +72,7 @@ impl StoreService for Stores {
         let call = of_cluster(&self.services, &request);
         let called: StoreRef = request.into_inner().store.parse().map_err(|error| to_status(Error::from(error)))?;
         note_what(|| json!({ "store": called.to_string() }));
-        let (store, zookie) = self.services.delete_store(call, &called).await.map_err(to_status)?;
+        let (store, zookie) = self.services.stores.delete_store(call, &called).await.map_err(to_status)?;
         Ok(Response::new(wire::DeleteStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }
 }

@@ -63,7 +63,8 @@ impl SuspensionService for Suspensions {
         });
         binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
-        let answer = self.services.suspend(call, asked.all_stores, subjects, terms).await.map_err(to_status)?;
+        let answer =
+            self.services.suspensions.suspend(call, asked.all_stores, subjects, terms).await.map_err(to_status)?;
         let unknown_subjects = answer.unknown.iter().map(from_object).collect();
         let response = Response::new(wire::SuspendResponse { zookie: answer.zookie.encode(), unknown_subjects });
         Ok(awaits.answer(&self.services, call, answer.zookie, response).await)
@@ -77,7 +78,8 @@ impl SuspensionService for Suspensions {
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_what(|| summary(&subjects, asked.all_stores, origin.as_ref()));
         binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
-        let answer = self.services.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
+        let answer =
+            self.services.suspensions.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
         note_answer(|| json!({ "ended": answer.ended }));
         let response = Response::new(wire::ResumeResponse {
             zookie: answer.zookie.encode(),
@@ -94,7 +96,8 @@ impl SuspensionService for Suspensions {
         let asked = request.get_ref();
         let call = self.call(&request, asked.all_stores).await?;
         let after = to_position(&asked.page_token).map_err(to_status)?;
-        let page = self.services.list_suspensions(call, asked.all_stores, after).await.map_err(to_status)?;
+        let page =
+            self.services.suspensions.list_suspensions(call, asked.all_stores, after).await.map_err(to_status)?;
         let last = page.last().filter(|_| page.len() == limits::SUSPENDED_PER_CALL).map(|last| &last.suspension);
         Ok(Response::new(wire::ListSuspensionsResponse {
             suspensions: page.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),

@@ -132,7 +132,7 @@ impl ExperimentalService for Experimental {
         let key = idempotency_key(request.metadata())?;
         let (name, filter) = convert::to_counter(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::counter(name.as_str(), Some(&filter), key.as_ref()));
-        let written = self.services.register_counter(call, name, filter, key).await.map_err(to_status)?;
+        let written = self.services.counters.register_counter(call, name, filter, key).await.map_err(to_status)?;
         Ok(answer(ExperimentalRegisterRelationshipCounterResponse {}, written.replayed))
     }
 
@@ -142,7 +142,7 @@ impl ExperimentalService for Experimental {
     ) -> Result<Response<ExperimentalCountRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let name = convert::to_counter_name(&request.into_inner().name).map_err(to_status)?;
-        let count = self.services.count_tuples(call, name).await.map_err(to_status)?;
+        let count = self.services.counters.count_tuples(call, name).await.map_err(to_status)?;
         Ok(Response::new(convert::from_count(count)))
     }
 
@@ -154,7 +154,7 @@ impl ExperimentalService for Experimental {
         let key = idempotency_key(request.metadata())?;
         let name = convert::to_counter_name(&request.into_inner().name).map_err(to_status)?;
         note_what(|| summary::counter(name.as_str(), None, key.as_ref()));
-        let written = self.services.unregister_counter(call, name, key).await.map_err(to_status)?;
+        let written = self.services.counters.unregister_counter(call, name, key).await.map_err(to_status)?;
         Ok(answer(ExperimentalUnregisterRelationshipCounterResponse {}, written.replayed))
     }
 }

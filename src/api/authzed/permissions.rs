@@ -69,7 +69,7 @@ impl Permissions {
             let batch = batch?;
             binding.require_all(batch.iter().map(|tuple| &tuple.key.resource.object_type)).map(|()| batch)
         });
-        let num_loaded = self.services.import_tuples(call, batches).await.map_err(to_status)?;
+        let num_loaded = self.services.tuples.import_tuples(call, batches).await.map_err(to_status)?;
         Ok(ImportBulkRelationshipsResponse { num_loaded })
     }
 }
@@ -87,7 +87,7 @@ impl PermissionsService for Permissions {
         let read = convert::to_read(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
-        let answer = self.services.read_tuples(call, read).await.map_err(to_status)?;
+        let answer = self.services.tuples.read_tuples(call, read).await.map_err(to_status)?;
         let zookie = answer.zookie;
         let rows = answer.pages;
         Ok(respond(one_by_one(rows, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
@@ -105,7 +105,7 @@ impl PermissionsService for Permissions {
         note_what(|| summary::write(&write));
         binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
         binding.require_preconditions(&write.preconditions).map_err(to_status)?;
-        let written = self.services.write_tuples(call, write).await.map_err(to_status)?;
+        let written = self.services.tuples.write_tuples(call, write).await.map_err(to_status)?;
         let response = answer(convert::from_write(written.zookie), written.replayed);
         Ok(awaits.answer(&self.services, call, written.zookie, response).await)
     }
@@ -122,7 +122,7 @@ impl PermissionsService for Permissions {
         note_what(|| summary::delete(&delete));
         binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
         binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
-        let deleted = self.services.delete_tuples(call, delete).await.map_err(to_status)?;
+        let deleted = self.services.tuples.delete_tuples(call, delete).await.map_err(to_status)?;
         note_answer(|| json!({ "deleted": deleted.count, "partial": deleted.partial }));
         let zookie = deleted.zookie;
         let replayed = deleted.replayed;
@@ -151,7 +151,7 @@ impl PermissionsService for Permissions {
         note_what(|| summary::with_contextual(summary::check(&question), &contextual));
         binding.require(&question.resource.object_type).map_err(to_status)?;
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
-        let answer = self.services.check(call, state, question, explain).await.map_err(to_status)?;
+        let answer = self.services.checks.check(call, state, question, explain).await.map_err(to_status)?;
         let raised = answer.raised.clone();
         Ok(respond(convert::from_check(answer, recipient), raised.as_ref()))
     }
@@ -168,7 +168,7 @@ impl PermissionsService for Permissions {
         note_what(|| summary::with_contextual(json!({ "expand": format!("{resource}#{permission}") }), &contextual));
         binding.require(&resource.object_type).map_err(to_status)?;
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
-        let mut answer = self.services.expand(call, state, resource, permission).await.map_err(to_status)?;
+        let mut answer = self.services.lookups.expand(call, state, resource, permission).await.map_err(to_status)?;
         redact_tree(&binding, &mut answer.tree);
         let raised = answer.raised.clone();
         Ok(respond(convert::from_expand(answer), raised.as_ref()))
@@ -187,7 +187,7 @@ impl PermissionsService for Permissions {
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::resources(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource_type).map_err(to_status)?;
-        let answer = self.services.lookup_resources(call, lookup).await.map_err(to_status)?;
+        let answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(to_status)?;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
         let results = one_by_one(found, move |found| convert::from_lookup_resources(&zookie, found));
@@ -206,7 +206,7 @@ impl PermissionsService for Permissions {
         let lookup = convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource.object_type).map_err(to_status)?;
-        let answer = self.services.lookup_subjects(call, lookup).await.map_err(to_status)?;
+        let answer = self.services.lookups.lookup_subjects(call, lookup).await.map_err(to_status)?;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
         let results = one_by_one(found, move |found| convert::from_lookup_subjects(&zookie, found));
@@ -232,7 +232,7 @@ impl PermissionsService for Permissions {
         let export = convert::to_export(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::export(export.filter.as_ref()));
         binding.require_named(export.filter.as_ref().and_then(|it| it.resource_type.as_ref())).map_err(to_status)?;
-        let answer = self.services.export_tuples(call, export).await.map_err(to_status)?;
+        let answer = self.services.tuples.export_tuples(call, export).await.map_err(to_status)?;
         let responses = ReceiverStream::new(answer.pages).map(|page| page.map(convert::from_export).map_err(to_status));
         let mut response = respond(responses.boxed(), answer.raised.as_ref());
         let zookie = answer.zookie.encode().parse().expect("a zookie is plain text");
@@ -255,7 +255,7 @@ impl PermissionsService for Permissions {
         require_checks(&binding, &questions).map_err(to_status)?;
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
         let explain = Explain::from(request.with_tracing);
-        let answer = self.services.check_bulk(call, state, questions, explain).await.map_err(to_status)?;
+        let answer = self.services.checks.check_bulk(call, state, questions, explain).await.map_err(to_status)?;
         let raised = answer.raised.clone();
         Ok(respond(convert::from_bulk_check(request.items, answer, recipient), raised.as_ref()))
     }

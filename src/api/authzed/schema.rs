@@ -36,7 +36,7 @@ impl Schema {
 impl SchemaService for Schema {
     async fn read_schema(&self, request: Request<ReadSchemaRequest>) -> Result<Response<ReadSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let answer = self.services.read_schema(call).await.map_err(to_status)?;
+        let answer = self.services.schemas.read_schema(call).await.map_err(to_status)?;
         Ok(Response::new(ReadSchemaResponse {
             schema_text: answer.text.as_ref().to_owned(),
             read_at: Some(to_zed_token(answer.zookie)),
@@ -51,7 +51,7 @@ impl SchemaService for Schema {
         let request = request.into_inner();
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
         let filters = to_reflection_filters(request.optional_filters);
-        let answer = self.services.reflect_schema(call, &consistency, filters).await.map_err(to_status)?;
+        let answer = self.services.schemas.reflect_schema(call, &consistency, filters).await.map_err(to_status)?;
         Ok(Response::new(from_reflection(answer)))
     }
 
@@ -67,7 +67,8 @@ impl SchemaService for Schema {
             member: request.relation_name,
             definition_prefix: request.optional_definition_name_filter,
         };
-        let answer = self.services.computable_permissions(call, &consistency, question).await.map_err(to_status)?;
+        let answer =
+            self.services.schemas.computable_permissions(call, &consistency, question).await.map_err(to_status)?;
         Ok(Response::new(from_computable(answer)))
     }
 
@@ -80,6 +81,7 @@ impl SchemaService for Schema {
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let answer = self
             .services
+            .schemas
             .dependent_relations(call, &consistency, definition_name, permission_name)
             .await
             .map_err(to_status)?;
@@ -90,7 +92,8 @@ impl SchemaService for Schema {
         let call = call(&self.services, &request).await?;
         let DiffSchemaRequest { consistency, comparison_schema } = request.into_inner();
         let consistency = to_consistency(consistency).map_err(to_status)?;
-        let answer = self.services.diff_schema(call, &consistency, comparison_schema).await.map_err(to_status)?;
+        let answer =
+            self.services.schemas.diff_schema(call, &consistency, comparison_schema).await.map_err(to_status)?;
         Ok(Response::new(from_diff(answer)))
     }
 
@@ -103,7 +106,7 @@ impl SchemaService for Schema {
         let awaits = awaits(request.metadata())?;
         let new = WriteSchema { text: request.into_inner().schema, key };
         note_what(|| summary::schema(&new.text, new.key.as_ref()));
-        let (written, model) = self.services.write_schema_or_model(call, new).await.map_err(to_status)?;
+        let (written, model) = self.services.schemas.write_schema_or_model(call, new).await.map_err(to_status)?;
         let message = WriteSchemaResponse { written_at: Some(to_zed_token(written.zookie)) };
         let response = answer(message, written.replayed);
         let response = if let Some(model) = model { with_model(response, model) } else { response };

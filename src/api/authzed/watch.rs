@@ -50,7 +50,7 @@ impl WatchService for Watch {
         let snapshot = wants_snapshot(request.metadata()).map_err(to_status)?;
         let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
         require_watch(&binding, &watch).map_err(to_status)?;
-        let events = self.services.watch(call, watch).await.map_err(to_status)?;
+        let events = self.services.watches.watch(call, watch).await.map_err(to_status)?;
         let responses = ReceiverStream::new(events).map(|event| event.map(convert::from_watch).map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }

@@ -94,7 +94,7 @@ pub(super) async fn write(
     let bytes = assertions.encode_to_vec();
     note_what(|| json!({ "model": model.to_string(), "assertions": assertions.assertions.len() }));
     let asserted: Vec<CheckQuery> = assertions.assertions.into_iter().map(to_asserted).collect::<Result<_, _>>()?;
-    let written = services.openfga().write_assertions(call, model, &asserted, bytes).await;
+    let written = services.openfga.write_assertions(call, model, &asserted, bytes).await;
     let written = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     Ok(with_model(with_state(Response::new(WriteAssertionsResponse {}), written), model))
 }
@@ -113,7 +113,7 @@ pub(super) async fn read_assertions(
 ) -> Result<Response<ReadAssertionsResponse>, Status> {
     let (call, message) = reach(services, request).await?;
     let model = named_model(&message.authorization_model_id)?;
-    let bytes = services.openfga().read_assertions(call, model).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let bytes = services.openfga.read_assertions(call, model).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let kept = Assertions::decode(bytes.as_slice()).map_err(|error| {
         log_error!(%error, "the assertions of a model cannot be read");
         refuse(InternalErrorCode::InternalError, "Internal Server Error")

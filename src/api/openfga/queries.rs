@@ -71,7 +71,7 @@ pub(super) async fn check(
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
     note_what(|| json!({ "check": question.to_string() }));
     binding.require(&question.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga().check(call, terms, question).await.map_err(refuse_question)?;
+    let answer = services.openfga.check(call, terms, question).await.map_err(refuse_question)?;
     Ok(judged(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
 }
 
@@ -105,7 +105,7 @@ pub(super) async fn batch_check(
         asked.to_value("checks")
     });
     binding.require_all(questions.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
-    let answer = services.openfga().check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
+    let answer = services.openfga.check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
     Ok(judged(answer, |answers| {
         let answers = answers.into_iter().map(|answer| match answer {
             Ok(allowed) => BatchCheckSingleResult { check_result: Some(CheckResult::Allowed(allowed)) },
@@ -179,7 +179,7 @@ pub(super) async fn expand(
     note_what(|| json!({ "expand": format!("{object}#{relation}") }));
     // The tree has one level: it shows relationships of this object alone.
     binding.require(&object.object_type).map_err(from_error)?;
-    let answer = services.openfga().expand(call, terms, object, relation).await;
+    let answer = services.openfga.expand(call, terms, object, relation).await;
     let answer = answer.map_err(|problem| RequestKind::Tree.refuse(problem))?;
     Ok(judged(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
 }
@@ -207,7 +207,7 @@ async fn find_objects(
     note_what(|| summary::resources(&question));
     binding.require(&question.resource_type).map_err(from_error)?;
     let object_type = question.resource_type.clone();
-    let found = services.openfga().list_objects(call, terms, question).await.map_err(refuse_list)?;
+    let found = services.openfga.list_objects(call, terms, question).await.map_err(refuse_list)?;
     Ok((found, object_type))
 }
 
@@ -293,6 +293,6 @@ pub(super) async fn list_users(
     };
     note_what(|| summary::subjects(&question));
     binding.require(&question.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga().list_users(call, terms, question).await.map_err(refuse_list)?;
+    let answer = services.openfga.list_users(call, terms, question).await.map_err(refuse_list)?;
     Ok(judged(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
 }

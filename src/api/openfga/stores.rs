@@ -33,8 +33,7 @@ pub(super) async fn create(
     let id = new_id(request.metadata(), StoreUlid::parse)?;
     let name = request.into_inner().name;
     note_what(|| json!({ "name": name, "language": "openfga" }));
-    let created =
-        services.openfga().create_store(call, name, id).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let Store { id: _, ulid, name, created_at } = created;
     let created_at = Some(from_time(created_at));
     Ok(Response::new(CreateStoreResponse { id: ulid.to_string(), name, created_at, updated_at: created_at }))
@@ -45,7 +44,7 @@ pub(super) async fn get(
     request: Request<GetStoreRequest>,
 ) -> Result<Response<GetStoreResponse>, Status> {
     let (call, message) = reach(services, request).await?;
-    let found = services.openfga().find_store(store_ulid(&message)?, call.deadline).await;
+    let found = services.openfga.find_store(store_ulid(&message)?, call.deadline).await;
     let StoreMessage { id, name, created_at, updated_at, deleted_at } =
         from_store(found.map_err(|problem| RequestKind::Question.refuse(problem))?);
     Ok(Response::new(GetStoreResponse { id, name, created_at, updated_at, deleted_at }))
@@ -62,7 +61,7 @@ pub(super) async fn list(
     let after = convert::after(&continuation_token, StoreUlid::parse)?;
     let name = Some(name).filter(|name| !name.is_empty());
     let listing = ListStores { after, name, most };
-    let stores = services.openfga().list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let stores = services.openfga.list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let continuation_token = convert::token(&stores, |store| store.ulid);
     let stores = stores.items.into_iter().map(from_store).collect();
     Ok(Response::new(ListStoresResponse { stores, continuation_token }))
@@ -77,7 +76,7 @@ pub(super) async fn delete(
     let call = of_cluster(services, &request);
     let ulid = store_ulid(request.get_ref())?;
     note_what(|| json!({ "store": ulid.to_string() }));
-    services.openfga().delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
     Ok(Response::new(DeleteStoreResponse {}))
 }
 
@@ -95,7 +94,7 @@ pub(super) async fn write_model(
     let (call, message) = reach(services, request).await?;
     let text = models::to_text(message)?;
     note_what(|| summary::schema(&text, key.as_ref()));
-    let written = services.openfga().write_model_once(call, text, id, key).await;
+    let written = services.openfga.write_model_once(call, text, id, key).await;
     let ModelAnswer { value: replayed, model, zookie } =
         written.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
@@ -107,7 +106,7 @@ pub(super) async fn read_model(
     request: Request<ReadAuthorizationModelRequest>,
 ) -> Result<Response<ReadAuthorizationModelResponse>, Status> {
     let (call, message) = reach(services, request).await?;
-    let stored = services.openfga().read_model(call, named_model(&message.id)?).await;
+    let stored = services.openfga.read_model(call, named_model(&message.id)?).await;
     let model = models::from_stored(&stored.map_err(|problem| RequestKind::Question.refuse(problem))?)?;
     Ok(Response::new(ReadAuthorizationModelResponse { authorization_model: Some(model) }))
 }
@@ -119,7 +118,7 @@ pub(super) async fn list_models(
     let (call, message) = reach(services, request).await?;
     let most = convert::size(message.page_size);
     let after = convert::after(&message.continuation_token, ModelUlid::parse)?;
-    let stored = services.openfga().list_models(call, after, most).await;
+    let stored = services.openfga.list_models(call, after, most).await;
     let stored = stored.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let continuation_token = convert::token(&stored, |model| model.id);
     let authorization_models = stored.items.iter().map(models::from_stored).collect::<Result<_, _>>()?;

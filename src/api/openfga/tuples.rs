@@ -49,7 +49,7 @@ pub(super) async fn write(
     });
     let keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
     binding.require_all(keys.map(|key| &key.resource.object_type)).map_err(from_error)?;
-    let written = services.openfga().write(call, write).await;
+    let written = services.openfga.write(call, write).await;
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     let response = with_state(headers::answer(WriteResponse {}, written.replayed), written.zookie);
     Ok(if let Some(model) = model { with_model(response, model) } else { response })
@@ -135,7 +135,7 @@ pub(super) async fn read(
     note_what(|| summary::read(&filter));
     binding.require_named(filter.resource_type.as_ref()).map_err(from_error)?;
     let read = Read { consistency, filter, cursor: continuation_token, most: convert::size(page_size) };
-    let page = services.openfga().read(call, read).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let page = services.openfga.read(call, read).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let tuples = page
         .items
         .into_iter()
@@ -159,7 +159,7 @@ pub(super) async fn read_changes(
         most: convert::size(page_size),
     };
     binding.require_named(follow.object_type.as_ref()).map_err(from_error)?;
-    let page = services.openfga().read_changes(call, follow).await;
+    let page = services.openfga.read_changes(call, follow).await;
     let page = page.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let changes = page.items.into_iter().map(from_change).collect();
     Ok(Response::new(ReadChangesResponse { changes, continuation_token: page.cursor }))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie, ZookieOrigin};
 use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
@@ -17,10 +18,12 @@ use quorate_raft::{ChangePoints, Enforcement, PointChange, PointRecord, PointSta
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{EnforcementLabels, METRICS, seconds};
 
+use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
-use crate::idempotency::settled;
-use crate::read_context::lost;
-use crate::{Call, Services};
+use super::session::require_points;
+use crate::Call;
+use crate::backend::settled;
+use crate::consistency::lost;
 
 /// The points of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,134 +57,151 @@ pub struct PointStatus {
     pub state: PointState,
 }
 
-impl Services {
+impl EnforcementService {
     /// Waits until every enforcement point of the store decides by a state that includes the write with this zookie, or
     /// can no longer allow anything. At the deadline, returns which ones are missing: the write itself took effect.
     /// A change of suspensions also waits for the nodes; one in all stores, for the points of all.
-    pub async fn enforced(&self, call: Call, zookie: Zookie) -> Result<Enforcement, Error> {
-        const ELSEWHERE: &str = "this zookie is from another store";
-        const FOREIGN: &str = "this zookie is from another cluster";
-        if zookie.store != call.store {
-            return Err(Error::new(ErrorCode::InvalidZookie, ELSEWHERE));
-        }
-        match self.views()?.zookie_origin(zookie)? {
-            ZookieOrigin::Shared => {}
-            ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
-            ZookieOrigin::Foreign => return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN)),
-        }
-        // Without a cluster there are no points.
-        let Some(points) = self.points() else { return Ok(Enforcement { enforced: true, ..Enforcement::default() }) };
-        let begun = monotonic();
-        let views = self.views()?;
-        let Zookie { store, revision: at, .. } = zookie;
-        // Only a state that has the entry shows what it was.
-        if !points.has_applied(at, call.deadline).await {
-            METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome: "missing" }).inc();
-            return Ok(Enforcement { enforced: false, ..points.enforced(store, at, begun).await });
-        }
-        let history = views.suspensions();
-        let enforcement = match SuspensionScope::covering(store).map(|scope| history.was_changed_at(scope, at)) {
-            [false, false] => points.enforced(store, at, call.deadline).await,
-            [in_all, _] => {
-                // The zookie of a change in all stores is one of the default store.
-                let store = Some(store).filter(|store| !in_all || *store != StoreId::DEFAULT);
-                points.enforced_with_nodes(store, at, views.ceiling(), call.deadline).await
+    pub fn enforced(&self, call: Call, zookie: Zookie) -> BoxFuture<'_, Result<Enforcement, Error>> {
+        Box::pin(async move {
+            const ELSEWHERE: &str = "this zookie is from another store";
+            const FOREIGN: &str = "this zookie is from another cluster";
+            if zookie.store != call.store {
+                return Err(Error::new(ErrorCode::InvalidZookie, ELSEWHERE));
             }
-        };
-        METRICS.points.wait.observe(seconds(monotonic().duration_since(begun)));
-        let outcome = if enforcement.enforced { "enforced" } else { "missing" };
-        METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome }).inc();
-        Ok(enforcement)
+            match self.backend.views()?.zookie_origin(zookie)? {
+                ZookieOrigin::Shared => {}
+                ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
+                ZookieOrigin::Foreign => return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN)),
+            }
+            // Without a cluster there are no points.
+            let Some(points) = self.backend.points() else {
+                return Ok(Enforcement { enforced: true, ..Enforcement::default() });
+            };
+            let begun = monotonic();
+            let views = self.backend.views()?;
+            let Zookie { store, revision: at, .. } = zookie;
+            // Only a state that has the entry shows what it was.
+            if !points.has_applied(at, call.deadline).await {
+                METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome: "missing" }).inc();
+                return Ok(Enforcement { enforced: false, ..points.enforced(store, at, begun).await });
+            }
+            let history = views.suspensions();
+            let enforcement = match SuspensionScope::covering(store).map(|scope| history.was_changed_at(scope, at)) {
+                [false, false] => points.enforced(store, at, call.deadline).await,
+                [in_all, _] => {
+                    // The zookie of a change in all stores is one of the default store.
+                    let store = Some(store).filter(|store| !in_all || *store != StoreId::DEFAULT);
+                    points.enforced_with_nodes(store, at, views.ceiling(), call.deadline).await
+                }
+            };
+            METRICS.points.wait.observe(seconds(monotonic().duration_since(begun)));
+            let outcome = if enforcement.enforced { "enforced" } else { "missing" };
+            METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome }).inc();
+            Ok(enforcement)
+        })
     }
 
     /// The enforcement points of the store.
-    pub async fn list_points(&self, call: Call) -> Result<PointList, Error> {
-        // So that every point that was registered before the call is included.
-        let index = self.read_context(call, Requirement::FullyConsistent).await?.view.revision();
-        let Some(points) = self.points() else {
-            return Ok(PointList { points: Vec::new(), index, modes: Arc::default() });
-        };
-        let table = points.table();
-        let modes = table.modes(call.store).cloned().unwrap_or_default();
-        let registered: Vec<_> = table.of(call.store).collect();
-        if registered.is_empty() {
-            return Ok(PointList { points: Vec::new(), index, modes });
-        }
-        let states: BTreeMap<u64, PointState> = points.survey(call.store, call.deadline).await?.into_iter().collect();
-        let status = |(instance, point): (u64, &Arc<PointRecord>)| PointStatus {
-            name: point.name.clone(),
-            instance,
-            version: point.version.clone(),
-            questions: point.questions.clone(),
-            registered_at: point.registered_at,
-            fenced: point.given_up_at.is_some(),
-            max_staleness: table.max_staleness(instance),
-            state: states.get(&instance).copied().unwrap_or_default(),
-        };
-        let mut points: Vec<PointStatus> = registered.into_iter().map(status).collect();
-        points.sort_by(|a, b| (&a.name, a.instance).cmp(&(&b.name, b.instance)));
-        Ok(PointList { points, index, modes })
+    pub fn list_points(&self, call: Call) -> BoxFuture<'_, Result<PointList, Error>> {
+        Box::pin(async move {
+            // So that every point that was registered before the call is included.
+            let index = self.backend.read_context(call, Requirement::FullyConsistent).await?.view.revision();
+            let Some(points) = self.backend.points() else {
+                return Ok(PointList { points: Vec::new(), index, modes: Arc::default() });
+            };
+            let table = points.table();
+            let modes = table.modes(call.store).cloned().unwrap_or_default();
+            let registered: Vec<_> = table.of(call.store).collect();
+            if registered.is_empty() {
+                return Ok(PointList { points: Vec::new(), index, modes });
+            }
+            let states: BTreeMap<u64, PointState> =
+                points.survey(call.store, call.deadline).await?.into_iter().collect();
+            let status = |(instance, point): (u64, &Arc<PointRecord>)| PointStatus {
+                name: point.name.clone(),
+                instance,
+                version: point.version.clone(),
+                questions: point.questions.clone(),
+                registered_at: point.registered_at,
+                fenced: point.given_up_at.is_some(),
+                max_staleness: table.max_staleness(instance),
+                state: states.get(&instance).copied().unwrap_or_default(),
+            };
+            let mut points: Vec<PointStatus> = registered.into_iter().map(status).collect();
+            points.sort_by(|a, b| (&a.name, a.instance).cmp(&(&b.name, b.instance)));
+            Ok(PointList { points, index, modes })
+        })
     }
 
     /// Changes the mode of all enforcement points' decisions about a type, at one index.
-    pub async fn set_point_mode(
+    pub fn set_point_mode(
         &self,
         call: Call,
         resource_type: TypeName,
         setting: Option<TypeEnforcementMode>,
-    ) -> Result<Zookie, Error> {
-        self.require_points(call).await?;
-        let change = PointChange::SetMode { resource_type, setting };
-        let applied = self.propose(call, ChangePoints { store: call.store, change }.into()).await?;
-        let settled = settled::<ChangePoints>(applied)?;
-        settled.outcome.map_err(|_| {
-            let message = format!("the limit of {} types with a mode is reached", limits::POINT_MODES);
-            Error::new(ErrorCode::ResourceExhausted, message)
-        })?;
-        Ok(self.written(call.store, settled.revision, settled.repeated)?.zookie)
+    ) -> BoxFuture<'_, Result<Zookie, Error>> {
+        Box::pin(async move {
+            require_points(&self.backend, call).await?;
+            let change = PointChange::SetMode { resource_type, setting };
+            let applied = self.backend.propose(call, ChangePoints { store: call.store, change }.into()).await?;
+            let settled = settled::<ChangePoints>(applied)?;
+            settled.outcome.map_err(|_| {
+                let message = format!("the limit of {} types with a mode is reached", limits::POINT_MODES);
+                Error::new(ErrorCode::ResourceExhausted, message)
+            })?;
+            Ok(self.backend.written(call.store, settled.revision, settled.repeated)?.zookie)
+        })
     }
 
     /// Removes an enforcement point once it can no longer allow anything. A live one registers again.
-    pub async fn remove_point(&self, call: Call, instance: u64) -> Result<(), Error> {
-        self.read_context(call, Requirement::FullyConsistent).await?;
-        let points = self.points().filter(|points| points.table().of(call.store).any(|(known, _)| known == instance));
-        let Some(points) = points else {
-            let message =
-                format!("there is no enforcement point {instance:016x} in this store; see `quorate edge status`");
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        };
-        points.remove(call.store, instance, call.deadline).await
+    pub fn remove_point(&self, call: Call, instance: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let points = self
+                .backend
+                .points()
+                .filter(|points| points.table().of(call.store).any(|(known, _)| known == instance));
+            let Some(points) = points else {
+                let message =
+                    format!("there is no enforcement point {instance:016x} in this store; see `quorate edge status`");
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            };
+            points.remove(call.store, instance, call.deadline).await
+        })
     }
 
     /// A digest of the relationships that `questions` need, at an index.
-    pub async fn digest_scope(
-        &self,
+    pub fn digest_scope<'a>(
+        &'a self,
         call: Call,
         questions: Vec<Question>,
         at: Revision,
-        bounds: &PointLimits,
-    ) -> Result<RelationshipDigest, Error> {
-        bounds.check(&questions)?;
-        let read_context = self.read_context(call, Requirement::AtExactSnapshot(at)).await?;
-        let digest = move |cancel_token: &CancelToken| {
-            let relations = needed(&read_context, &questions, false)?.relations;
-            let mut digest = RelationshipDigest::default();
-            for (resource_type, relations) in by_type(&relations) {
-                let mut after = None;
-                loop {
-                    if !cancel_token.waits() {
-                        return Err(Error::new(ErrorCode::DeadlineExceeded, "the scope could not be read in time"));
-                    }
-                    let (rows, next) = page(read_context.view.as_ref(), &resource_type, &relations, after.as_ref())?;
-                    rows.iter().for_each(|row| digest.add(&row.tuple));
-                    after = next;
-                    if after.is_none() {
-                        break;
+        bounds: &'a PointLimits,
+    ) -> BoxFuture<'a, Result<RelationshipDigest, Error>> {
+        Box::pin(async move {
+            bounds.check(&questions)?;
+            let read_context = self.backend.read_context(call, Requirement::AtExactSnapshot(at)).await?;
+            let digest = move |cancel_token: &CancelToken| {
+                let relations = needed(&read_context, &questions, false)?.relations;
+                let mut digest = RelationshipDigest::default();
+                for (resource_type, relations) in by_type(&relations) {
+                    let mut after = None;
+                    loop {
+                        if !cancel_token.waits() {
+                            return Err(Error::new(ErrorCode::DeadlineExceeded, "the scope could not be read in time"));
+                        }
+                        let (rows, next) =
+                            page(read_context.view.as_ref(), &resource_type, &relations, after.as_ref())?;
+                        rows.iter().for_each(|row| digest.add(&row.tuple));
+                        after = next;
+                        if after.is_none() {
+                            break;
+                        }
                     }
                 }
-            }
-            Ok(digest)
-        };
-        self.pool.evaluate(call.deadline, digest).await
+                Ok(digest)
+            };
+            self.backend.pool.evaluate(call.deadline, digest).await
+        })
     }
 }

@@ -30,13 +30,14 @@ use quorate_storage::store::ChangeRecord;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use super::EnforcementService;
 use super::messages::{Follow, FollowedSchema, PointEvent, PointMessage};
 use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
 use super::session::{PointSession, stopping};
-use crate::read_context::ReadContext;
+use crate::Call;
+use crate::backend::{Backend, ReadContext};
 use crate::stores::deleted;
 use crate::stream_sender::{StreamError, StreamSender};
-use crate::{Call, Services};
 
 /// Messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -48,86 +49,88 @@ const PROGRESS: Duration = Duration::from_secs(1);
 /// The messages to a point. Ends with an error, or when either side disconnects.
 pub type PointStream = mpsc::Receiver<Result<PointEvent, Error>>;
 
-impl Services {
+impl EnforcementService {
     /// Begins to send an enforcement point what it needs, and to process its messages.
-    pub async fn follow(
-        self: &Arc<Self>,
+    pub fn follow(
+        &self,
         call: Call,
         follow: Follow,
         words: BoxStream<'static, Result<PointMessage, Error>>,
-    ) -> Result<PointStream, Error> {
-        follow.bounds.check(&follow.questions)?;
-        let held = self.held(call, &follow).await?;
-        let questions = follow.questions.clone();
-        let continues = held.is_some();
-        let read_context = match held {
-            Some(read_context) => read_context,
-            None => self.read_context(call, Requirement::FullyConsistent).await?,
-        };
-        let begun = read_context.clone();
-        // The questions of a point that continues were valid when it began.
-        let first = self.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
-        let RelationScope { relations, judges, schema } = first;
-        let terms = self.stream_terms(call, "start a new stream from the last confirmed state");
-        let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
-        let wanted = watch::Sender::new(Revision::ZERO);
-        let connected = watch::Sender::new(None);
-        let at = read_context.view.revision();
-        let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
-        let mut follower = PointFeed {
-            services: Arc::clone(self),
-            call,
-            questions: follow.questions.clone(),
-            at,
-            held: relations,
-            judges,
-            account: Arc::clone(&account),
-            connected: connected.subscribe(),
-            changes: self.changes()?,
-            views: Arc::clone(self.views()?),
-            modes: Revision::ZERO,
-            floors: Revision::ZERO,
-            knows_suspensions: follow.knows_suspensions,
-            // It may still have the substitute of an earlier stream.
-            substituted: self.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
-            points: self.points().cloned(),
-            awaited: self.points().map(|points| points.awaited()),
-            wanted: wanted.subscribe(),
-        };
-        let talk = PointSession::new(self, call, follow, (wanted, connected, account));
-        let following = PointEvent::Following { lineage: self.lineage()?, store: call.store, continues };
-        let end = self.stopping.clone();
-        tokio::spawn(async move {
-            let ended = {
-                let told = async {
-                    outlet.room().await?.send(following);
-                    follower.run(&outlet, read_context, schema, continues).await
-                };
-                // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
-                // other way round.
-                let mut parts = FuturesUnordered::<BoxFuture<'_, Result<(), StreamError>>>::new();
-                parts.push(end.cancelled().map(|()| Err(Some(stopping()))).boxed());
-                parts.push(outlet.over().map(Err).boxed());
-                parts.push(talk.run(&outlet, words).map(Err).boxed());
-                parts.push(told.boxed());
-                parts.next().await.expect("no part has ended before")
+    ) -> BoxFuture<'_, Result<PointStream, Error>> {
+        Box::pin(async move {
+            follow.bounds.check(&follow.questions)?;
+            let held = self.held(call, &follow).await?;
+            let questions = follow.questions.clone();
+            let continues = held.is_some();
+            let read_context = match held {
+                Some(read_context) => read_context,
+                None => self.backend.read_context(call, Requirement::FullyConsistent).await?,
             };
-            outlet.end(ended);
-            tokio::select! {
-                () = end.cancelled() => {}
-                () = follower.read_on() => {}
-            }
-        });
-        Ok(events)
+            let begun = read_context.clone();
+            // The questions of a point that continues were valid when it began.
+            let first = self.backend.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
+            let RelationScope { relations, judges, schema } = first;
+            let terms = self.backend.stream_terms(call, "start a new stream from the last confirmed state");
+            let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+            let wanted = watch::Sender::new(Revision::ZERO);
+            let connected = watch::Sender::new(None);
+            let at = read_context.view.revision();
+            let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
+            let mut follower = PointFeed {
+                backend: Arc::clone(&self.backend),
+                call,
+                questions: follow.questions.clone(),
+                at,
+                held: relations,
+                judges,
+                account: Arc::clone(&account),
+                connected: connected.subscribe(),
+                changes: self.backend.changes()?,
+                views: Arc::clone(self.backend.views()?),
+                modes: Revision::ZERO,
+                floors: Revision::ZERO,
+                knows_suspensions: follow.knows_suspensions,
+                // It may still have the substitute of an earlier stream.
+                substituted: self.backend.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
+                points: self.backend.points().cloned(),
+                awaited: self.backend.points().map(|points| points.awaited()),
+                wanted: wanted.subscribe(),
+            };
+            let talk = PointSession::new(&self.backend, call, follow, wanted, connected, account);
+            let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
+            let end = self.backend.stopping.clone();
+            tokio::spawn(async move {
+                let ended = {
+                    let told = async {
+                        outlet.room().await?.send(following);
+                        follower.run(&outlet, read_context, schema, continues).await
+                    };
+                    // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
+                    // other way round.
+                    let mut parts = FuturesUnordered::<BoxFuture<'_, Result<(), StreamError>>>::new();
+                    parts.push(end.cancelled().map(|()| Err(Some(stopping()))).boxed());
+                    parts.push(outlet.over().map(Err).boxed());
+                    parts.push(talk.run(&outlet, words).map(Err).boxed());
+                    parts.push(told.boxed());
+                    parts.next().await.expect("no part has ended before")
+                };
+                outlet.end(ended);
+                tokio::select! {
+                    () = end.cancelled() => {}
+                    () = follower.read_on() => {}
+                }
+            });
+            Ok(events)
+        })
     }
 
     /// The state that the point has, if it can continue from there.
     async fn held(&self, call: Call, follow: &Follow) -> Result<Option<ReadContext>, Error> {
         let Some(held) = follow.held.filter(|held| held.index > Revision::ZERO) else { return Ok(None) };
-        if held.lineage != self.lineage()? || held.index < self.views()?.suspensions().complete_from {
+        if held.lineage != self.backend.lineage()? || held.index < self.backend.views()?.suspensions().complete_from {
             return Ok(None);
         }
-        let exact = self.read_context(call, Requirement::AtExactSnapshot(held.index)).await;
+        let exact = self.backend.read_context(call, Requirement::AtExactSnapshot(held.index)).await;
         let read_context = match exact {
             Ok(read_context) => read_context,
             Err(error) if [ErrorCode::RevisionExpired, ErrorCode::ZookieFromFuture].contains(&error.code) => {
@@ -135,9 +138,9 @@ impl Services {
             }
             Err(error) => return Err(error),
         };
-        let source = self.changes()?;
+        let source = self.backend.changes()?;
         let store = call.store;
-        match self.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
+        match self.backend.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
             Ok(_) => Ok(Some(read_context)),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
             Err(error) => Err(error),
@@ -149,7 +152,7 @@ type Events = StreamSender<PointEvent>;
 
 /// Sends one point the changes that it needs.
 pub(super) struct PointFeed {
-    pub(super) services: Arc<Services>,
+    pub(super) backend: Arc<Backend>,
     pub(super) call: Call,
     questions: Vec<Question>,
     /// Everything up to here was sent.
@@ -257,8 +260,8 @@ impl PointFeed {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        let deadline = events.step(self.services.limits.request_timeout);
-        events.while_read(self.services.pool.go_on(deadline, work)).await
+        let deadline = events.step(self.backend.limits.request_timeout);
+        events.while_read(self.backend.pool.go_on(deadline, work)).await
     }
 
     /// Sends the part of `changes` that the point needs.
@@ -412,8 +415,8 @@ impl PointFeed {
         events: &Events,
         requirement: Requirement,
     ) -> Result<(ReadContext, RelationScope), StreamError> {
-        let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
-        let read_context = events.while_read(self.services.read_context(call, requirement)).await?;
+        let call = Call { deadline: monotonic() + self.backend.limits.request_timeout, ..self.call };
+        let read_context = events.while_read(self.backend.read_context(call, requirement)).await?;
         let begun = read_context.clone();
         let questions = self.questions.clone();
         let now = self.step(events, move |_: &CancelToken| needed(&begun, &questions, false)).await?;
@@ -498,9 +501,9 @@ impl PointFeed {
             Some(known) => known,
             None => {
                 let source = Arc::clone(&self.changes);
-                let deadline = monotonic() + self.services.limits.request_timeout;
+                let deadline = monotonic() + self.backend.limits.request_timeout;
                 let read = move || source.changes(store, after, TRANSACTIONS_AT_ONCE);
-                self.services.pool.run(deadline, read).await.ok()?
+                self.backend.pool.run(deadline, read).await.ok()?
             }
         };
         let (modes, floors) = self.new_settings();

@@ -9,7 +9,7 @@ use quorate_core::schema::{Question, Schema, matters, stored_for, stored_for_kno
 use quorate_storage::store::{ReadView, TupleRow};
 
 use super::messages::FollowedSchema;
-use crate::read_context::ReadContext;
+use crate::backend::ReadContext;
 use crate::schema_cache::ReadySchema;
 
 /// Relationships that are read at once.

@@ -16,9 +16,9 @@ use quorate_runtime::clock::monotonic;
 use tokio::sync::watch;
 
 use super::messages::{Follow, NewPoint, PointEvent, PointMessage};
-use crate::idempotency::settled;
+use crate::Call;
+use crate::backend::{Backend, settled};
 use crate::stream_sender::{StreamError, StreamSender};
-use crate::{Call, Services};
 
 /// Duration of a lease. A silent point delays a write for that long.
 const LEASE: Duration = Duration::from_secs(3);
@@ -32,7 +32,7 @@ pub(super) fn stopping() -> Error {
 
 /// Processes the messages of one point.
 pub(super) struct PointSession {
-    services: Arc<Services>,
+    backend: Arc<Backend>,
     call: Call,
     follow: Follow,
     points: Option<Arc<EnforcementPoints>>,
@@ -51,17 +51,15 @@ type Renewals = FuturesUnordered<BoxFuture<'static, (u64, RenewalResult)>>;
 
 impl PointSession {
     pub(super) fn new(
-        services: &Arc<Services>,
+        backend: &Arc<Backend>,
         call: Call,
         follow: Follow,
-        (wanted, connected, account): (
-            watch::Sender<Revision>,
-            watch::Sender<Option<Arc<PointConnection>>>,
-            SharedDeliveryState,
-        ),
+        wanted: watch::Sender<Revision>,
+        connected: watch::Sender<Option<Arc<PointConnection>>>,
+        account: SharedDeliveryState,
     ) -> Self {
-        let (services, points) = (Arc::clone(services), services.points().cloned());
-        Self { services, call, follow, points, wanted, connected, is_refused: false, account }
+        let points = backend.points().cloned();
+        Self { backend: Arc::clone(backend), call, follow, points, wanted, connected, is_refused: false, account }
     }
 
     /// Runs until the point disconnects, or sends something invalid.
@@ -110,7 +108,7 @@ impl PointSession {
             }
             PointMessage::Leave => {
                 if let Some(connected) = self.connected.send_replace(None) {
-                    connected.leave(monotonic() + self.services.limits.request_timeout).await?;
+                    connected.leave(monotonic() + self.backend.limits.request_timeout).await?;
                 }
                 Ok(None)
             }
@@ -133,7 +131,7 @@ impl PointSession {
 
     /// An index, and the maximum possible age of the state at that index.
     fn fresh(&self) -> Option<(Revision, Duration)> {
-        let age = self.services.views().ok()?.age()?;
+        let age = self.backend.views().ok()?.age()?;
         // What was applied when the age was determined is applied now.
         let index = self.points.as_ref()?.applied();
         self.want(index);
@@ -153,8 +151,8 @@ impl PointSession {
             "this enforcement point was registered with another scope; choose another instance number for this one";
         const ALONE: &str = "this server is not a cluster, so it cannot register enforcement points";
         let points = self.points.as_ref().ok_or_else(|| Error::new(ErrorCode::WrongState, ALONE))?;
-        let call = Call { deadline: monotonic() + self.services.limits.request_timeout, ..self.call };
-        self.services.require_points(call).await?;
+        let call = Call { deadline: monotonic() + self.backend.limits.request_timeout, ..self.call };
+        require_points(&self.backend, call).await?;
         if point.version.len() > limits::POINT_VERSION_BYTES {
             let message = format!("the version of a point has at most {} bytes", limits::POINT_VERSION_BYTES);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
@@ -173,7 +171,7 @@ impl PointSession {
             most_of_key: bounds.most.map_or(most, NonZeroU32::get),
         };
         let store = self.call.store;
-        let has_unawaited = self.services.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
+        let has_unawaited = self.backend.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
         let max_staleness = max_staleness.filter(|_| has_unawaited);
         let known = (!self.is_refused).then(|| registered(&points.table(), store, &register, max_staleness)).flatten();
         if let Some(at) = known {
@@ -187,7 +185,7 @@ impl PointSession {
             }
         };
         let change = ChangePoints { store, change };
-        let settled = settled::<ChangePoints>(self.services.propose(call, change.into()).await?)?;
+        let settled = settled::<ChangePoints>(self.backend.propose(call, change.into()).await?)?;
         let at = settled.outcome.map_err(refused)?.unwrap_or(settled.revision);
         if self.follow.keeps_to_scope {
             let known = points.registration(instance, at, call.deadline).await;
@@ -230,11 +228,9 @@ fn registered(
     is_same.then_some(known.registered_at)
 }
 
-impl Services {
-    /// Refuses enforcement points in a cluster below their feature level.
-    pub(super) async fn require_points(&self, call: Call) -> Result<(), Error> {
-        self.require_level(call.deadline, FeatureLevel::POINTS, "enforcement points need").await
-    }
+/// Refuses enforcement points in a cluster below their feature level.
+pub(super) async fn require_points(backend: &Backend, call: Call) -> Result<(), Error> {
+    backend.require_level(call.deadline, FeatureLevel::POINTS, "enforcement points need").await
 }
 
 fn refused(refusal: PointRefusal) -> Error {

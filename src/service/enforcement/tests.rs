@@ -24,7 +24,7 @@ fn follow(question: &str, held: Option<PointPosition>) -> Follow {
 }
 
 async fn begin(services: &Arc<Services>, follow: Follow) -> PointStream {
-    services.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
+    services.enforcement.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
 }
 
 async fn next(events: &mut PointStream) -> PointEvent {
@@ -34,7 +34,7 @@ async fn next(events: &mut PointStream) -> PointEvent {
 async fn write(services: &Services, kind: UpdateKind, text: &str) -> Revision {
     let updates = vec![update(kind, text)];
     let write = WriteTuples { updates, ..WriteTuples::default() };
-    services.write_tuples(call(), write).await.expect("valid").zookie.revision
+    services.tuples.write_tuples(call(), write).await.expect("valid").zookie.revision
 }
 
 /// The relationships that are sent until the state is complete; and its index.
@@ -72,7 +72,7 @@ const MEMBER: &str = "group:g#member@user:b";
 #[tokio::test]
 async fn a_point_is_told_what_its_questions_need_and_nothing_else() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     for text in [VIEWER, MEMBER, "document:a#owner@user:c"] {
         write(&services, UpdateKind::Touch, text).await;
     }
@@ -101,9 +101,9 @@ type Document
     define can-view: Viewer";
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::LANGUAGES);
-    let store = services.openfga().create_store(call(), "wiki".to_owned(), None).await.expect("new");
+    let store = services.openfga.create_store(call(), "wiki".to_owned(), None).await.expect("new");
     let call = Call { store: store.id, language: Language::Openfga, ..call() };
-    services.openfga().write_model(call, MODEL.to_owned(), None).await.expect("valid");
+    services.openfga.write_model(call, MODEL.to_owned(), None).await.expect("valid");
     let touch = |relation: &str| {
         let key = TupleKey {
             resource: ObjectRef::kept("Document", "a").expect("valid"),
@@ -113,9 +113,9 @@ type Document
         TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key) }
     };
     let write = WriteTuples { updates: ["Viewer", "Editor"].map(touch).into(), ..WriteTuples::default() };
-    services.write_tuples(call, write).await.expect("valid");
+    services.tuples.write_tuples(call, write).await.expect("valid");
     let words = stream::pending().boxed();
-    let mut events = services.follow(call, follow("Document#can-view", None), words).await.expect("begins");
+    let mut events = services.enforcement.follow(call, follow("Document#can-view", None), words).await.expect("begins");
     next(&mut events).await;
     assert_eq!(schema(&mut events).await.language, Language::Openfga);
     assert_eq!(loaded(&mut events).await.0, ["Document:a#Viewer@user:ann@example.org"]);
@@ -124,19 +124,19 @@ type Document
 #[tokio::test]
 async fn a_schema_that_needs_more_brings_everything_anew_and_another_one_does_not() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     write(&services, UpdateKind::Touch, "document:a#owner@user:c").await;
     write(&services, UpdateKind::Touch, VIEWER).await;
     let smaller = SCHEMA.replace("viewer + owner", "viewer");
-    services.write_schema(call(), smaller.clone()).await.expect("valid");
+    services.schemas.write_schema(call(), smaller.clone()).await.expect("valid");
     let mut events = begin(&services, follow("document#view", None)).await;
     next(&mut events).await;
     schema(&mut events).await;
     assert_eq!(loaded(&mut events).await.0, [VIEWER]);
-    let commented = services.write_schema(call(), format!("{smaller} // the same")).await.expect("valid");
+    let commented = services.schemas.write_schema(call(), format!("{smaller} // the same")).await.expect("valid");
     let PointEvent::Schema(same) = news(&mut events).await else { panic!("the schema changed") };
     assert_eq!((same.index, same.reloads), (commented.zookie.revision, false));
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let PointEvent::Schema(larger) = news(&mut events).await else { panic!("the schema changed") };
     assert!(larger.reloads);
     assert_eq!(
@@ -148,7 +148,7 @@ async fn a_schema_that_needs_more_brings_everything_anew_and_another_one_does_no
 #[tokio::test]
 async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
     let missed = write(&services, UpdateKind::Delete, VIEWER).await;
     for (lineage, expected) in [(LINEAGE, true), (LINEAGE + 1, false)] {
@@ -167,21 +167,27 @@ async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
 #[tokio::test]
 async fn a_key_is_for_its_types_and_no_point_is_registered_without_a_cluster() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let of = |question: &str| {
         let types = Some(Arc::from([key(VIEWER).resource.object_type]));
         Follow { bounds: PointLimits { types, ..PointLimits::default() }, ..follow(question, None) }
     };
-    let refused =
-        services.follow(call(), of("group#member"), stream::pending().boxed()).await.expect_err("another type");
+    let refused = services
+        .enforcement
+        .follow(call(), of("group#member"), stream::pending().boxed())
+        .await
+        .expect_err("another type");
     assert_eq!(refused.code, ErrorCode::ScopeMissing);
-    let unknown =
-        services.follow(call(), follow("folder", None), stream::pending().boxed()).await.expect_err("no such type");
+    let unknown = services
+        .enforcement
+        .follow(call(), follow("folder", None), stream::pending().boxed())
+        .await
+        .expect_err("no such type");
     assert_eq!(unknown.code, ErrorCode::SchemaType);
     let name = PointName::new("gate").expect("valid");
     let point = NewPoint { instance: 7, name, version: String::new(), successor_of: None, max_staleness: None };
     let words = stream::iter([Ok(PointMessage::Register(point))]).chain(stream::pending()).boxed();
-    let mut events = services.follow(call(), of("document#view"), words).await.expect("begins");
+    let mut events = services.enforcement.follow(call(), of("document#view"), words).await.expect("begins");
     let ended = loop {
         if let Err(error) = events.recv().await.expect("the last word comes before the end") {
             break error;
@@ -193,12 +199,12 @@ async fn a_key_is_for_its_types_and_no_point_is_registered_without_a_cluster() {
 #[tokio::test]
 async fn a_digest_is_of_what_a_point_needs_at_that_index() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
     write(&services, UpdateKind::Touch, MEMBER).await;
     let digest = async |question: &str, at| {
         let questions = follow(question, None).questions;
-        services.digest_scope(call(), questions, at, &PointLimits::default()).await.expect("readable")
+        services.enforcement.digest_scope(call(), questions, at, &PointLimits::default()).await.expect("readable")
     };
     let last = Revision::new(index.index() + 1);
     let before = digest("document", index).await;

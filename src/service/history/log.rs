@@ -1,15 +1,17 @@
 //! The log of relationships: those that match a filter, each with the write that gave it.
 
+use futures::future::BoxFuture;
 use quorate_consistency::{RaisedFloor, Zookie};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, Language, TimestampMs, Tuple, TupleFilter, WriteRecord};
 use quorate_storage::store::TupleRow;
 
+use super::HistoryService;
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::openfga::rows;
 use crate::request_digest::PagedRead;
 use crate::tuples::{scope, validation};
-use crate::{Call, Consistency, Services};
+use crate::{Call, Consistency};
 
 /// Relationships in one answer. With the largest contexts and reasons, they still fit into a message.
 const PAGE_TUPLES: usize = if cfg!(test) { 2 } else { 250 };
@@ -51,34 +53,41 @@ pub struct TupleLog {
     pub raised: Option<RaisedFloor>,
 }
 
-impl Services {
+impl HistoryService {
     /// Reads a part of the log.
-    pub async fn read_log(&self, call: Call, request: ReadLog) -> Result<TupleLog, Error> {
-        let ReadLog { consistency, filter, cursor } = request;
-        validation::check_filter_shape(&filter)?;
-        let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
-        let (read_context, place) =
-            self.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
-        let after = place.map(StreamPosition::tuple).transpose()?;
-        let read = move |cancel_token: &CancelToken| {
-            read_context.schema()?.schema().check_filter(&filter)?;
-            let (found, more) = rows(&read_context, &filter, after, PAGE_TUPLES, cancel_token)?;
-            let zookie = read_context.zookie;
-            let metadata = read_context.view.metadata();
-            let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
-            let mut tuples = Vec::with_capacity(found.len());
-            for TupleRow { tuple, written_at } in found {
-                let record = metadata.write_record(written_at)?;
-                let time = match (&record, call.language) {
-                    (Some(record), _) => Some(record.time),
-                    (None, Language::Openfga) => metadata.write_time(&tuple.key, written_at)?,
-                    (None, Language::Spicedb) => None,
-                };
-                tuples.push(LoggedTuple { tuple, written: Zookie { revision: written_at, ..zookie }, time, record });
-            }
-            let cursor = last.map(|last| Cursor::after(zookie, digest, last).encode());
-            Ok(TupleLog { tuples, cursor, zookie, raised: read_context.raised.clone() })
-        };
-        self.pool.evaluate(call.deadline, read).await
+    pub fn read_log(&self, call: Call, request: ReadLog) -> BoxFuture<'_, Result<TupleLog, Error>> {
+        Box::pin(async move {
+            let ReadLog { consistency, filter, cursor } = request;
+            validation::check_filter_shape(&filter)?;
+            let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
+            let (read_context, place) =
+                self.backend.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
+            let after = place.map(StreamPosition::tuple).transpose()?;
+            let read = move |cancel_token: &CancelToken| {
+                read_context.schema()?.schema().check_filter(&filter)?;
+                let (found, more) = rows(&read_context, &filter, after, PAGE_TUPLES, cancel_token)?;
+                let zookie = read_context.zookie;
+                let metadata = read_context.view.metadata();
+                let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
+                let mut tuples = Vec::with_capacity(found.len());
+                for TupleRow { tuple, written_at } in found {
+                    let record = metadata.write_record(written_at)?;
+                    let time = match (&record, call.language) {
+                        (Some(record), _) => Some(record.time),
+                        (None, Language::Openfga) => metadata.write_time(&tuple.key, written_at)?,
+                        (None, Language::Spicedb) => None,
+                    };
+                    tuples.push(LoggedTuple {
+                        tuple,
+                        written: Zookie { revision: written_at, ..zookie },
+                        time,
+                        record,
+                    });
+                }
+                let cursor = last.map(|last| Cursor::after(zookie, digest, last).encode());
+                Ok(TupleLog { tuples, cursor, zookie, raised: read_context.raised.clone() })
+            };
+            self.backend.pool.evaluate(call.deadline, read).await
+        })
     }
 }

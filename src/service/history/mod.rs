@@ -1,13 +1,21 @@
-//! The history of a store: questions about its past, who wrote what and why, and taking a write back.
+//! The history of a store: who wrote what and why, and taking a write back.
 
-mod authors;
 mod log;
-mod past;
+
 #[cfg(test)]
 mod tests;
 mod undo;
 
-pub use authors::with_author;
 pub use log::{LoggedTuple, ReadLog, TupleLog};
-pub use past::Past;
 pub use undo::{Undo, UndoAnswer, UndoResult};
+
+/// Shows who wrote which relationship, and takes writes back.
+pub struct HistoryService {
+    backend: Arc<Backend>,
+}
+
+impl HistoryService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+}

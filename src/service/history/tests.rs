@@ -14,7 +14,7 @@ use quorate_runtime::clock::wall_clock;
 use super::*;
 use crate::testing::{TestNode, call, key, update};
 use crate::{
-    Call, CheckItem, Consistency, Explain, LookupSubjects, ReadTuples, Services, SubjectQuestion, WriteTuples,
+    Call, CheckItem, Consistency, Explain, LookupSubjects, Past, ReadTuples, Services, SubjectQuestion, WriteTuples,
 };
 
 const SCHEMA: &str = "use expiration
@@ -54,7 +54,7 @@ impl World {
         let world = Self { node, services, start: wall_clock().0 + 86_400_000 };
         world.set_clock(0);
         world.node.raise(level);
-        world.services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        world.services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         world
     }
 
@@ -73,7 +73,7 @@ impl World {
     }
 
     async fn write_as(&self, author: Author, updates: Vec<TupleUpdate>) -> Result<Zookie, Error> {
-        let write = self.services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() });
+        let write = self.services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() });
         Ok(with_author(author, write).await?.zookie)
     }
 
@@ -93,7 +93,8 @@ impl World {
             subject: asked.subject,
             context: CaveatContext::new(),
         };
-        let answer = self.services.check(call, consistency, item, Explain::No).await.map_err(|error| error.code)?;
+        let answer =
+            self.services.checks.check(call, consistency, item, Explain::No).await.map_err(|error| error.code)?;
         Ok(answer.answer.decision == Decision::Allowed)
     }
 
@@ -102,7 +103,7 @@ impl World {
         let mut cursor = None;
         loop {
             let read = ReadLog { consistency: Consistency::FullyConsistent, filter: payments(), cursor };
-            let page = self.services.read_log(call, read).await.expect("readable");
+            let page = self.services.history.read_log(call, read).await.expect("readable");
             all.extend(page.tuples);
             cursor = page.cursor;
             if cursor.is_none() {
@@ -119,7 +120,7 @@ impl World {
         let mut read = Vec::new();
         let mut found = Vec::new();
         let request = ReadTuples { consistency: consistency.clone(), filter: payments(), limit: 0, cursor: None };
-        let mut pages = self.services.read_tuples(call, request).await.expect("readable").pages;
+        let mut pages = self.services.tuples.read_tuples(call, request).await.expect("readable").pages;
         while let Some(page) = pages.recv().await {
             read.extend(page.expect("readable").iter().map(|row| name(&row.tuple)));
         }
@@ -137,7 +138,7 @@ impl World {
             wildcards: true,
             contextual: Vec::new(),
         };
-        let mut batches = self.services.lookup_subjects(call, lookup).await.expect("readable").batches;
+        let mut batches = self.services.lookups.lookup_subjects(call, lookup).await.expect("readable").batches;
         while let Some(batch) = batches.recv().await {
             found.extend(batch.expect("readable").iter().map(|subject| subject.id.to_string()));
         }
@@ -150,7 +151,7 @@ impl World {
     async fn undo(&self, mut undo: Undo) -> Result<Vec<(String, UndoResult)>, ErrorCode> {
         let mut results = Vec::new();
         loop {
-            let part = with_author(Author::default(), self.services.undo(call(), undo.clone())).await;
+            let part = with_author(Author::default(), self.services.history.undo(call(), undo.clone())).await;
             let part = part.map_err(|error| error.code)?;
             results.extend(
                 part.tuples.into_iter().map(|(it, result)| (it.key.subject.object.object_id.to_string(), result)),
@@ -236,7 +237,7 @@ async fn a_time_whose_state_is_unknown_gets_no_other_state() {
 async fn only_a_declared_question_about_one_state_is_exempt_from_floors() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let floors = [(TypeName::new("payment").expect("valid"), Floor::FullyConsistent)].into();
-    world.services.set_floors(call(), Revision::ZERO, floors).await.expect("the first");
+    world.services.floors.set_floors(call(), Revision::ZERO, floors).await.expect("the first");
     let granted = world.write([touch("ada")]).await.encode();
     world.set_clock(10);
     let revoked = world.write([delete("ada")]).await.encode();
@@ -274,8 +275,8 @@ async fn writes_have_records_from_their_level_on() {
     assert_eq!(records, [None, recorded.clone(), recorded], "a touch that changes nothing gives nothing");
 
     let changed = SCHEMA.replace("= approver", "= approver + clerk");
-    with_author(hr("clerks too"), world.services.write_schema(call(), changed)).await.expect("valid");
-    let versions = world.services.schema_versions(call(), None, 0).await.expect("readable").versions;
+    with_author(hr("clerks too"), world.services.schemas.write_schema(call(), changed)).await.expect("valid");
+    let versions = world.services.versions.schema_versions(call(), None, 0).await.expect("readable").versions;
     let records: Vec<_> = versions.into_iter().map(|version| version.record.map(|it| (it.time, it.author))).collect();
     assert_eq!(records, [Some((world.time(10), hr("clerks too"))), None]);
     assert_eq!(
@@ -356,7 +357,7 @@ async fn an_undo_restores_nothing_that_the_schema_refuses() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     world.write([world.until("ada", 900), touch("bob")]).await;
     let wrong = world.write([delete("ada"), delete("bob")]).await;
-    world.services.write_schema(call(), SCHEMA.replace(" | user with expiration", "")).await.expect("unused");
+    world.services.schemas.write_schema(call(), SCHEMA.replace(" | user with expiration", "")).await.expect("unused");
     let found = world.undo(undo_of(wrong)).await.expect("it does what it can");
     assert!(matches!(found[..], [(_, UndoResult::RefusedBySchema(_)), (_, UndoResult::Restored)]), "{found:?}");
     assert_eq!(world.approvers(call()).await, ["bob"]);
@@ -390,9 +391,9 @@ async fn a_time_has_the_suspensions_of_then() {
     let ada = || [key(&tuple("ada")).subject.object].into();
     let terms = SuspensionTerms { origin: None, key: "responder".into(), reason: "token stolen".into(), until: None };
     world.set_clock(10);
-    let suspended = world.services.suspend(call(), false, ada(), terms).await.expect("valid").zookie;
+    let suspended = world.services.suspensions.suspend(call(), false, ada(), terms).await.expect("valid").zookie;
     world.set_clock(20);
-    world.services.resume(call(), false, ada(), None).await.expect("valid");
+    world.services.suspensions.resume(call(), false, ada(), None).await.expect("valid");
     assert_eq!([check(9).await, check(10).await, check(19).await, check(20).await], [true, false, false, true].map(Ok));
     world.node.apply(CommandBody::AdvanceWatermark { oldest: suspended.revision });
     assert_eq!([check(9).await, check(10).await], [Err(ErrorCode::RevisionExpired), Ok(false)]);
@@ -405,7 +406,7 @@ async fn an_undo_leaves_what_a_source_owns() {
     let source = SourceName::new("crm").expect("valid");
     let clerk = key("payment:5#clerk@user:bob");
     let owned = TypeRelation { object_type: clerk.resource.object_type, relation: clerk.relation };
-    world.services.register_source(call(), source.clone(), [owned].into()).await.expect("valid");
+    world.services.sources.register_source(call(), source.clone(), [owned].into()).await.expect("valid");
     let expected = results([("ada", UndoResult::Deleted), ("bob", UndoResult::OwnedBySource(source))]);
     assert_eq!(world.undo(undo_of(wrong)).await, expected);
     assert_eq!(world.log(call()).await.len(), 1);
@@ -415,7 +416,7 @@ async fn an_undo_leaves_what_a_source_owns() {
 async fn an_undo_replaces_no_value_that_an_attribute_got_meanwhile() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let schema = format!("use attributes\n{}", SCHEMA.replace("relation clerk: user", "attribute amount: int"));
-    let schema_revision = world.services.write_schema(call(), schema).await.expect("valid").zookie.revision;
+    let schema_revision = world.services.schemas.write_schema(call(), schema).await.expect("valid").zookie.revision;
     let amount = |kind, value: u32| update(kind, &format!("payment:5#amount@int:{value}"));
     world.write([amount(UpdateKind::Touch, 1)]).await;
     let wrong = world.write([amount(UpdateKind::Delete, 1)]).await;
@@ -435,7 +436,7 @@ async fn an_undo_replaces_no_value_that_an_attribute_got_meanwhile() {
 async fn an_undo_brings_back_the_value_that_a_write_replaced_unless_another_has_followed() {
     let world = World::at(FeatureLevel::ATTRIBUTES).await;
     let schema = "use attributes\ndefinition doc { attribute level: int }";
-    world.services.write_schema(call(), schema.to_owned()).await.expect("valid");
+    world.services.schemas.write_schema(call(), schema.to_owned()).await.expect("valid");
     let level = |value: u8| [update(UpdateKind::Touch, &format!("doc:a#level@int:{value}"))];
     world.write(level(1)).await;
     let second = world.write(level(2)).await;

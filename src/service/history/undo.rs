@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Change, ChangeSource, Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, Qualifiers, Revision, SourceName, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
@@ -11,11 +12,11 @@ use quorate_core::model::{
 };
 use quorate_raft::{FeatureLevel, ProposalResult, SourceState, UndoTuples};
 
-use crate::idempotency::settled;
-use crate::read_context::ReadContext;
+use super::HistoryService;
+use crate::backend::{ReadContext, settled};
 use crate::schema_cache::ReadySchema;
 use crate::tuples::attributes;
-use crate::{Call, Consistency, Services};
+use crate::{Call, Consistency};
 
 /// How often a part is planned at most, if its relationships keep changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -121,48 +122,55 @@ fn previous(at: Revision) -> Revision {
     Revision::new(at.index().saturating_sub(1))
 }
 
-impl Services {
+impl HistoryService {
     /// Takes back the next part of a write.
-    pub async fn undo(&self, call: Call, request: Undo) -> Result<UndoAnswer, Error> {
-        self.require_level(call.deadline, FeatureLevel::PROVENANCE, "nothing was written: undo needs").await?;
-        let range = self.undo_range(call, &request)?;
-        let from = range.position(request.cursor.as_deref())?;
-        for _ in 0..ATTEMPTS {
-            let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-            if range.through > read_context.zookie.revision {
-                let message = format!("nothing was written: the cluster has not reached index {}", range.through);
-                return Err(Error::new(ErrorCode::ZookieFromFuture, message));
+    pub fn undo(&self, call: Call, request: Undo) -> BoxFuture<'_, Result<UndoAnswer, Error>> {
+        Box::pin(async move {
+            self.backend
+                .require_level(call.deadline, FeatureLevel::PROVENANCE, "nothing was written: undo needs")
+                .await?;
+            let range = self.undo_range(call, &request)?;
+            let from = range.position(request.cursor.as_deref())?;
+            for _ in 0..ATTEMPTS {
+                let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+                if range.through > read_context.zookie.revision {
+                    let message = format!("nothing was written: the cluster has not reached index {}", range.through);
+                    return Err(Error::new(ErrorCode::ZookieFromFuture, message));
+                }
+                // As long as this view exists, history keeps what the relationships were before.
+                let Some(before) = self.backend.back(call, &read_context, range.since).await? else {
+                    const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
+                                           the relationships from a backup, and write them again";
+                    return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
+                };
+                let changes = self.backend.changes()?;
+                let views = Arc::clone(self.backend.views()?);
+                let plan = move || {
+                    let _kept = before;
+                    let sources = quorate_raft::sources(views.ledger(), call.store)?;
+                    UndoPlanner::new(&read_context, range, sources)?.plan(&*changes, from)
+                };
+                let (answer, undo) = self.backend.pool.run(call.deadline, plan).await?;
+                let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
+                let ProposalResult { revision, outcome, .. } =
+                    settled::<UndoTuples>(self.backend.propose(call, undo.into()).await?)?;
+                // Every refusal says that a relationship, the schema or a source has changed since the plan was made.
+                if outcome.is_ok() {
+                    return Ok(UndoAnswer {
+                        zookie: self.backend.written(call.store, revision, false)?.zookie,
+                        ..answer
+                    });
+                }
             }
-            // As long as this view exists, history keeps what the relationships were before.
-            let Some(before) = self.back(call, &read_context, range.since).await? else {
-                const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
-                                       the relationships from a backup, and write them again";
-                return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
-            };
-            let changes = self.changes()?;
-            let views = Arc::clone(self.views()?);
-            let plan = move || {
-                let _kept = before;
-                let sources = quorate_raft::sources(views.ledger(), call.store)?;
-                UndoPlanner::new(&read_context, range, sources)?.plan(&*changes, from)
-            };
-            let (answer, undo) = self.pool.run(call.deadline, plan).await?;
-            let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
-            let ProposalResult { revision, outcome, .. } =
-                settled::<UndoTuples>(self.propose(call, undo.into()).await?)?;
-            // Every refusal says that a relationship, the schema or a source has changed since the plan was made.
-            if outcome.is_ok() {
-                return Ok(UndoAnswer { zookie: self.written(call.store, revision, false)?.zookie, ..answer });
-            }
-        }
-        const MESSAGE: &str = "nothing was written: the relationships kept changing during the undo; try again";
-        Err(Error::new(ErrorCode::Conflict, MESSAGE))
+            const MESSAGE: &str = "nothing was written: the relationships kept changing during the undo; try again";
+            Err(Error::new(ErrorCode::Conflict, MESSAGE))
+        })
     }
 
     fn undo_range(&self, call: Call, request: &Undo) -> Result<UndoRange, Error> {
         const OF_ANOTHER: &str = "nothing was written: this zookie is from another store; name that store";
         const REVERSED: &str = "nothing was written: `since` must be a zookie from before the writes";
-        let views = self.views()?;
+        let views = self.backend.views()?;
         let revision = |token: &str| {
             let zookie = Zookie::decode(token)?;
             Consistency::AtExactSnapshot(token.to_owned()).requirement(|zookie| views.zookie_origin(zookie))?;

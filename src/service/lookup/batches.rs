@@ -12,12 +12,12 @@ use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::{ReadView, StorageTier, TupleReader};
 use tokio::sync::mpsc;
 
-use super::BATCHES_AHEAD;
+use super::{BATCHES_AHEAD, LookupService};
+use crate::Call;
+use crate::backend::{ReadContext, SchemaChoice};
 use crate::evaluation_pool::EvaluationPool;
-use crate::read_context::{ReadContext, SchemaChoice};
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamSender};
-use crate::{Call, Services};
 
 /// The longest time that a lookup takes on a network thread.
 const AT_ONCE: Duration = Duration::from_micros(300);
@@ -32,7 +32,7 @@ struct InlineLookup<T, L, N> {
     left: Option<(L, N)>,
 }
 
-impl Services {
+impl LookupService {
     /// Streams the results of a lookup. `begin` can be called twice.
     pub(super) async fn stream_lookup<T, L, B, N>(
         &self,
@@ -52,7 +52,7 @@ impl Services {
             + Send
             + 'static,
     {
-        let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.stream_terms(call, advice));
+        let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, advice));
         let begun = self.begin_at_once(call, &read_context, version, &begin, next.clone());
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
@@ -62,7 +62,7 @@ impl Services {
                     return Ok(batches);
                 };
                 // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
-                self.pool.run(call.deadline, || Ok(())).await?;
+                self.backend.pool.run(call.deadline, || Ok(())).await?;
                 (self.progress(call, read_context.view, ready)?, lookup, next)
             }
             None => {
@@ -88,11 +88,12 @@ impl Services {
     where
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>,
     {
-        if !self.pool.has_time() || monotonic() >= call.deadline {
+        if !self.backend.pool.has_time() || monotonic() >= call.deadline {
             return None;
         }
         let ready = read_context.ready_at_hand(version).filter(|ready| ready.text.len() <= AT_ONCE_SCHEMA_BYTES)?;
-        let turn = BatchContext { now: call.past.at.unwrap_or(self.views().ok()?.now()), ..BatchContext::default() };
+        let turn =
+            BatchContext { now: call.past.at.unwrap_or(self.backend.views().ok()?.now()), ..BatchContext::default() };
         let bounds = LookupBudget { brief_until: Some(Instant::now() + AT_ONCE), ..LookupBudget::default() };
         let look_up = || {
             let lookup = begin(&ready, bounds)?;
@@ -117,15 +118,15 @@ impl Services {
             let lookup = begin(&ready)?;
             Ok((ready, lookup))
         };
-        let (ready, lookup) = self.pool.run(call.deadline, begin).await?;
+        let (ready, lookup) = self.backend.pool.run(call.deadline, begin).await?;
         Ok((self.progress(call, view, ready)?, lookup))
     }
 
     fn progress(&self, call: Call, view: Arc<dyn ReadView>, ready: Arc<ReadySchema>) -> Result<BatchRunner, Error> {
         Ok(BatchRunner {
-            pool: self.pool.clone(),
-            batch_timeout: self.limits.request_timeout,
-            views: Arc::clone(self.views()?),
+            pool: self.backend.pool.clone(),
+            batch_timeout: self.backend.limits.request_timeout,
+            views: Arc::clone(self.backend.views()?),
             at: call.past.at,
             view,
             ready,

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{ChangeSource, Requirement};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -14,10 +15,10 @@ use quorate_core::model::{
 use quorate_storage::store::TupleRow;
 
 use super::read::{rows, write_time};
-use super::{Openfga, OpenfgaError, Page};
+use super::{OpenfgaError, OpenfgaService, Page};
 use crate::Call;
+use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
-use crate::read_context::ReadContext;
 use crate::request_digest::PagedRead;
 
 /// Transactions that are read at once.
@@ -85,51 +86,56 @@ enum ChangesStart {
     Changes(ChangePosition),
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Returns changes, and the cursor to continue with. At the end, the cursor stays valid and leads to later changes.
-    pub async fn read_changes(self, call: Call, asked: ReadChanges) -> Result<Page<Change>, OpenfgaError> {
-        let ReadChanges { object_type, start, cursor, most } = asked;
-        let of_type = object_type.as_ref().map(TypeName::as_str);
-        let lineage = self.0.lineage()?;
-        let digest = Digest::of(call.store, PagedRead::Changes { object_type: of_type });
-        // Clients must see their own writes.
-        let mut state = Requirement::FullyConsistent;
-        let mut from = ChangesStart::Start(start);
-        if !cursor.is_empty() {
-            let cursor = Cursor::decode(&cursor)?;
-            if cursor.lineage == lineage && cursor.digest != digest && self.is_of_changes(call, cursor.digest).await? {
-                return Err(OpenfgaError::CursorOfAnotherType);
+    pub fn read_changes(&self, call: Call, asked: ReadChanges) -> BoxFuture<'_, Result<Page<Change>, OpenfgaError>> {
+        Box::pin(async move {
+            let ReadChanges { object_type, start, cursor, most } = asked;
+            let of_type = object_type.as_ref().map(TypeName::as_str);
+            let lineage = self.backend.lineage()?;
+            let digest = Digest::of(call.store, PagedRead::Changes { object_type: of_type });
+            // Clients must see their own writes.
+            let mut state = Requirement::FullyConsistent;
+            let mut from = ChangesStart::Start(start);
+            if !cursor.is_empty() {
+                let cursor = Cursor::decode(&cursor)?;
+                if cursor.lineage == lineage
+                    && cursor.digest != digest
+                    && self.is_of_changes(call, cursor.digest).await?
+                {
+                    return Err(OpenfgaError::CursorOfAnotherType);
+                }
+                cursor.belongs(lineage, digest)?;
+                from = match cursor.after {
+                    StreamPosition::Changes { told } => {
+                        ChangesStart::Changes(ChangePosition { through: cursor.revision, told })
+                    }
+                    after => {
+                        state = Requirement::AtExactSnapshot(cursor.revision);
+                        ChangesStart::State(after.tuple()?)
+                    }
+                };
             }
-            cursor.belongs(lineage, digest)?;
-            from = match cursor.after {
-                StreamPosition::Changes { told } => {
-                    ChangesStart::Changes(ChangePosition { through: cursor.revision, told })
-                }
-                after => {
-                    state = Requirement::AtExactSnapshot(cursor.revision);
-                    ChangesStart::State(after.tuple()?)
-                }
+            let read_context = self.backend.read_context(call, state).await.map_err(expired)?;
+            let store = self.backend.views()?.directory().store(call.store).map_err(Error::from)?;
+            let log = Changelog {
+                source: self.backend.changes()?,
+                store: call.store,
+                object_type,
+                most,
+                begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
+                created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
             };
-        }
-        let read_context = self.0.read_context(call, state).await.map_err(expired)?;
-        let store = self.0.views()?.directory().store(call.store).map_err(Error::from)?;
-        let log = Changelog {
-            source: self.0.changes()?,
-            store: call.store,
-            object_type,
-            most,
-            begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
-            created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
-        };
-        let tell = move |cancel_token: &CancelToken| log.tell(from, &read_context, cancel_token);
-        let told = self.0.pool.evaluate(call.deadline, tell).await.map_err(expired)?;
-        let (items, through, after) = told.map_err(|until| OpenfgaError::StartExpired { until })?;
-        let next = Cursor { lineage, revision: through, digest, after };
-        Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })
+            let tell = move |cancel_token: &CancelToken| log.tell(from, &read_context, cancel_token);
+            let told = self.backend.pool.evaluate(call.deadline, tell).await.map_err(expired)?;
+            let (items, through, after) = told.map_err(|until| OpenfgaError::StartExpired { until })?;
+            let next = Cursor { lineage, revision: through, digest, after };
+            Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })
+        })
     }
 
     /// Whether a cursor with this digest belongs to changes of the same store, to all or to those of one type.
-    async fn is_of_changes(self, call: Call, digest: Digest) -> Result<bool, OpenfgaError> {
+    async fn is_of_changes(&self, call: Call, digest: Digest) -> Result<bool, OpenfgaError> {
         let is_of = |object_type: Option<&str>| digest == Digest::of(call.store, PagedRead::Changes { object_type });
         if is_of(None) {
             return Ok(true);

@@ -2,94 +2,99 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use quorate_consistency::AnswerTypes;
 use quorate_core::engine::{CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error, ModelUlid, Rollout, Tuple, TupleKey, TypeName};
 use quorate_runtime::telemetry::METRICS;
 
-use super::error::NOT_EVALUATED;
 use super::model_context::ModelContext;
-use super::{CheckQuery, ModelAnswer, Openfga, OpenfgaError, QueryOptions, validation};
-use crate::check::EvaluationContext;
-use crate::{Call, Consistency, Explain, ItemAnswer, decision_log};
+use super::{CheckQuery, ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
+use crate::check::decision_log;
+use crate::evaluation::EvaluationContext;
+use crate::{Call, Consistency, Explain, ItemAnswer};
 
 /// A question, and its position in the request.
 type IndexedCheck = (usize, CheckItem);
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Whether a relationship holds, be it written or computed.
-    pub async fn check(
-        self,
+    pub fn check(
+        &self,
         call: Call,
         terms: QueryOptions,
         key: TupleKey,
-    ) -> Result<ModelAnswer<bool>, OpenfgaError> {
-        let QueryOptions { model, consistency, contextual, context } = terms;
-        let settled = self.settle(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
-        let is_in = |rollout: &Rollout| rollout.judges(&key.resource, &key.subject.object);
-        let settled = self.rolled_out(call, settled, is_in).await?;
-        validation::question(settled.ready.schema(), &key)?;
-        let settled = settled.with(contextual)?;
-        let item = item(CheckQuery { key, contextual: Vec::new(), context });
-        let ModelContext { read_context, model, .. } = settled;
-        let answer = self.0.check_from(call, read_context, item.clone(), Explain::No).await?;
-        Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
+    ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
+        Box::pin(async move {
+            let QueryOptions { model, consistency, contextual, context } = terms;
+            let settled = self.settle(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
+            let is_in = |rollout: &Rollout| rollout.judges(&key.resource, &key.subject.object);
+            let settled = self.rolled_out(call, settled, is_in).await?;
+            validation::question(settled.ready.schema(), &key)?;
+            let settled = settled.with(contextual)?;
+            let item = item(CheckQuery { key, contextual: Vec::new(), context });
+            let ModelContext { read_context, model, .. } = settled;
+            let answer = self.checks.check_from(call, read_context, item.clone(), Explain::No).await?;
+            Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
+        })
     }
 
     /// Answers many questions from one state, in their order. One that fails does not affect the others.
-    pub async fn check_many(
-        self,
+    pub fn check_many(
+        &self,
         call: Call,
         model: Option<ModelUlid>,
         consistency: Consistency,
         asked: Vec<CheckQuery>,
-    ) -> Result<ModelAnswer<Vec<Result<bool, OpenfgaError>>>, OpenfgaError> {
-        let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
-        let scope = AnswerTypes::Types(types.into_iter().collect());
-        let settled = self.settle(call, &consistency, scope, model).await?;
-        let rolled_out = self.rolled_out(call, settled.clone(), |_| true).await?;
-        let rollout =
-            settled.read_context.rollout().map(|(rollout, _)| rollout).filter(|_| rolled_out.by != settled.by);
-        // Questions with the same contextual relationships and the same model share intermediate results.
-        let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
-        let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
-        for (place, mut asked) in asked.into_iter().enumerate() {
-            let is_in = rollout.is_some_and(|it| it.judges(&asked.key.resource, &asked.key.subject.object));
-            let judge = if is_in { &rolled_out } else { &settled };
-            let fits = validation::question(judge.ready.schema(), &asked.key);
-            let is_asked = fits.is_ok();
-            answers.push(fits.err().map(Err));
-            if is_asked {
-                let contextual = std::mem::take(&mut asked.contextual);
-                let is_it = |(with, of, _): &(Vec<Tuple>, bool, _)| *with == contextual && *of == is_in;
-                let found = groups.iter().position(is_it).unwrap_or_else(|| {
-                    groups.push((contextual, is_in, Vec::new()));
-                    groups.len() - 1
-                });
-                groups[found].2.push((place, item(asked)));
+    ) -> BoxFuture<'_, Result<ModelAnswer<Vec<Result<bool, OpenfgaError>>>, OpenfgaError>> {
+        Box::pin(async move {
+            let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
+            let scope = AnswerTypes::Types(types.into_iter().collect());
+            let settled = self.settle(call, &consistency, scope, model).await?;
+            let rolled_out = self.rolled_out(call, settled.clone(), |_| true).await?;
+            let rollout =
+                settled.read_context.rollout().map(|(rollout, _)| rollout).filter(|_| rolled_out.by != settled.by);
+            // Questions with the same contextual relationships and the same model share intermediate results.
+            let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
+            let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
+            for (place, mut asked) in asked.into_iter().enumerate() {
+                let is_in = rollout.is_some_and(|it| it.judges(&asked.key.resource, &asked.key.subject.object));
+                let judge = if is_in { &rolled_out } else { &settled };
+                let fits = validation::question(judge.ready.schema(), &asked.key);
+                let is_asked = fits.is_ok();
+                answers.push(fits.err().map(Err));
+                if is_asked {
+                    let contextual = std::mem::take(&mut asked.contextual);
+                    let is_it = |(with, of, _): &(Vec<Tuple>, bool, _)| *with == contextual && *of == is_in;
+                    let found = groups.iter().position(is_it).unwrap_or_else(|| {
+                        groups.push((contextual, is_in, Vec::new()));
+                        groups.len() - 1
+                    });
+                    groups[found].2.push((place, item(asked)));
+                }
             }
-        }
-        let groups = groups.into_iter().map(|(contextual, is_in, items)| {
-            let settled = if is_in { rolled_out.clone() } else { settled.clone() }.with(contextual);
-            async move {
-                let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
-                let answers = match settled {
-                    Ok(settled) => self.check_group(call, settled, items).await,
-                    Err(problem) => vec![Err(problem); places.len()],
-                };
-                places.into_iter().zip(answers)
+            let groups = groups.into_iter().map(|(contextual, is_in, items)| {
+                let settled = if is_in { rolled_out.clone() } else { settled.clone() }.with(contextual);
+                async move {
+                    let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
+                    let answers = match settled {
+                        Ok(settled) => self.check_group(call, settled, items).await,
+                        Err(problem) => vec![Err(problem); places.len()],
+                    };
+                    places.into_iter().zip(answers)
+                }
+            });
+            for (place, answer) in join_all(groups).await.into_iter().flatten() {
+                answers[place] = Some(answer);
             }
-        });
-        for (place, answer) in join_all(groups).await.into_iter().flatten() {
-            answers[place] = Some(answer);
-        }
-        let answers = answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
-        Ok(settled.judged(answers.collect()))
+            let answers =
+                answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
+            Ok(settled.judged(answers.collect()))
+        })
     }
 
     async fn check_group(
-        self,
+        &self,
         call: Call,
         settled: ModelContext,
         items: Vec<CheckItem>,
@@ -97,7 +102,7 @@ impl Openfga<'_> {
         let part = EvaluationContext(settled.read_context.clone());
         let asked = items.clone();
         let answers = self
-            .0
+            .backend
             .pool
             .evaluate(call.deadline, move |cancel_token: &CancelToken| part.answers(&asked, None, cancel_token))
             .await;
@@ -106,7 +111,7 @@ impl Openfga<'_> {
             Err(error) => return vec![Err(OpenfgaError::from(error)); items.len()],
         };
         METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-        self.0.note_paths(call, &settled.read_context, decision_log::note_all(&items, &answers)).await;
+        self.checks.note_paths(call, &settled.read_context, decision_log::note_all(&items, &answers)).await;
         let judge = |(item, answer): (&CheckItem, Result<ItemAnswer, Error>)| decided(item, answer?.decision);
         items.iter().zip(answers).map(judge).collect()
     }

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use futures::future::BoxFuture;
 use quorate_consistency::AnswerTypes;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, ObjectRef, RelationName, SubjectRef};
 use quorate_core::schema::{Member, Rewrite, Schema, TypeRestriction};
 
-use super::{ModelAnswer, Openfga, OpenfgaError, QueryOptions, validation};
+use super::{ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
 use crate::Call;
-use crate::read_context::ReadContext;
+use crate::backend::ReadContext;
 
 /// Limit of users in one tree.
 const USERS: usize = 100_000;
@@ -48,28 +49,30 @@ pub enum TreeBody {
     Difference(Box<(Tree, Tree)>),
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Expands a relation on an object.
-    pub async fn expand(
-        self,
+    pub fn expand(
+        &self,
         call: Call,
         terms: QueryOptions,
         object: ObjectRef,
         relation: RelationName,
-    ) -> Result<ModelAnswer<Tree>, OpenfgaError> {
-        let QueryOptions { model, consistency, contextual, context: _ } = terms;
-        let settled = self.settle(call, &consistency, AnswerTypes::Type(&object.object_type), model).await?;
-        let settled = self.rolled_out(call, settled, |rollout| rollout.has(&object)).await?;
-        let fits = validation::object(settled.ready.schema(), &object, &relation);
-        fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
-        let settled = settled.with(contextual)?;
-        let read_context = settled.read_context.clone();
-        let ready = settled.ready.clone();
-        let grow = move |_: &CancelToken| {
-            TreeBuilder { schema: ready.schema(), read_context: &read_context, at: (object, relation) }.tree()
-        };
-        let tree = self.0.pool.evaluate(call.deadline, grow).await?;
-        Ok(settled.judged(tree))
+    ) -> BoxFuture<'_, Result<ModelAnswer<Tree>, OpenfgaError>> {
+        Box::pin(async move {
+            let QueryOptions { model, consistency, contextual, context: _ } = terms;
+            let settled = self.settle(call, &consistency, AnswerTypes::Type(&object.object_type), model).await?;
+            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&object)).await?;
+            let fits = validation::object(settled.ready.schema(), &object, &relation);
+            fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
+            let settled = settled.with(contextual)?;
+            let read_context = settled.read_context.clone();
+            let ready = settled.ready.clone();
+            let grow = move |_: &CancelToken| {
+                TreeBuilder { schema: ready.schema(), read_context: &read_context, at: (object, relation) }.tree()
+            };
+            let tree = self.backend.pool.evaluate(call.deadline, grow).await?;
+            Ok(settled.judged(tree))
+        })
     }
 }
 

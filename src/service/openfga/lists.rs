@@ -1,5 +1,6 @@
 //! Lists: complete, or ended by an error. OpenFGA cuts them off after a thousand results or three seconds, silently.
 
+use futures::future::BoxFuture;
 use quorate_consistency::AnswerTypes;
 use quorate_core::engine::{
     BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuestion, SubjectLookup,
@@ -10,7 +11,7 @@ use quorate_storage::store::TupleReader;
 use tokio::sync::mpsc;
 
 use super::model_context::ModelContext;
-use super::{ModelAnswer, Openfga, OpenfgaError, QueryOptions, validation};
+use super::{ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
 use crate::Call;
 use crate::lookup::BATCHES_AHEAD;
 use crate::schema_cache::ReadySchema;
@@ -19,93 +20,105 @@ use crate::stream_sender::StreamSender;
 /// Limit of users in one list, which is one message.
 const USERS: usize = 100_000;
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// The objects on which a user has a relation, in batches as they are found. The channel ends after the last one,
     /// or after an error. Dropping it ends the search.
-    pub async fn list_objects(
-        self,
+    pub fn list_objects(
+        &self,
         call: Call,
         terms: QueryOptions,
         question: ResourceQuestion,
-    ) -> Result<ModelAnswer<mpsc::Receiver<Result<Vec<ObjectId>, Error>>>, OpenfgaError> {
-        let settled = self.settle_list(call, &terms, &question.resource_type).await?;
-        let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.subject.object)).await?;
-        let schema = settled.ready.schema();
-        validation::relation(schema, &question.resource_type, &question.permission)?;
-        let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
-        validation::user(schema, &question.subject).map_err(invalid)?;
-        let settled = settled.with(terms.contextual)?;
-        let now = settled.read_context.now;
-        let check_context = settled.read_context.check_context(terms.context);
-        let begin = move |ready: &ReadySchema| {
-            ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
-        };
-        let (progress, lookup) = self.0.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
-        let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
-        let next = |mut lookup: ResourceLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-            let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
-            let batch = found.into_iter().map(|found| decided(found.id, found.decision));
-            let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
-            Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
-        };
-        tokio::spawn(progress.run(outlet, lookup, next));
-        Ok(settled.judged(batches))
+    ) -> BoxFuture<'_, Result<ModelAnswer<mpsc::Receiver<Result<Vec<ObjectId>, Error>>>, OpenfgaError>> {
+        Box::pin(async move {
+            let settled = self.settle_list(call, &terms, &question.resource_type).await?;
+            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.subject.object)).await?;
+            let schema = settled.ready.schema();
+            validation::relation(schema, &question.resource_type, &question.permission)?;
+            let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
+            validation::user(schema, &question.subject).map_err(invalid)?;
+            let settled = settled.with(terms.contextual)?;
+            let now = settled.read_context.now;
+            let check_context = settled.read_context.check_context(terms.context);
+            let begin = move |ready: &ReadySchema| {
+                ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
+            };
+            let (progress, lookup) =
+                self.lookups.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
+            let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, "ask again"));
+            let next = |mut lookup: ResourceLookup,
+                        ready: &ReadySchema,
+                        tuples: &dyn TupleReader,
+                        turn: &BatchContext| {
+                let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
+                let batch = found.into_iter().map(|found| decided(found.id, found.decision));
+                let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
+                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+            };
+            tokio::spawn(progress.run(outlet, lookup, next));
+            Ok(settled.judged(batches))
+        })
     }
 
     /// The users with a relation on an object: objects, usersets, or the wildcard if everyone of the type has it,
     /// except those who are excluded.
-    pub async fn list_users(
-        self,
+    pub fn list_users(
+        &self,
         call: Call,
         terms: QueryOptions,
         question: SubjectQuestion,
-    ) -> Result<ModelAnswer<Vec<SubjectRef>>, OpenfgaError> {
-        let settled = self.settle_list(call, &terms, &question.resource.object_type).await?;
-        let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.resource)).await?;
-        let schema = settled.ready.schema();
-        let asked_for = (question.subject_type.clone(), question.subject_relation.clone());
-        match &question.subject_relation {
-            None => validation::object_type(schema, &question.subject_type)?,
-            Some(name) => validation::relation(schema, &question.subject_type, name).map(drop)?,
-        }
-        validation::relation(schema, &question.resource.object_type, &question.permission)?;
-        let settled = settled.with(terms.contextual)?;
-        if question.resource.object_id.is_wildcard() {
-            // No relationship can be about a wildcard object, so OpenFGA only finds the userset itself.
-            let userset = SubjectRef { object: question.resource, relation: Some(question.permission) };
-            let is_itself = asked_for == (userset.object.object_type.clone(), userset.relation.clone());
-            return Ok(settled.judged(is_itself.then_some(userset).into_iter().collect()));
-        }
-        let check_context = settled.read_context.check_context(terms.context);
-        let begin = move |ready: &ReadySchema| {
-            SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
-        };
-        let (progress, lookup) = self.0.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
-        let (outlet, mut batches) = StreamSender::new(BATCHES_AHEAD, self.0.stream_terms(call, "ask again"));
-        let next = |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-            let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
-            let batch = found.into_iter().map(|FoundSubject { id, decision, excluded: _ }| decided(id, decision));
-            let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
-            Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
-        };
-        tokio::spawn(progress.run(outlet, lookup, next));
-        let mut users = Vec::new();
-        while let Some(batch) = batches.recv().await {
-            let batch = batch?;
-            if users.len() + batch.len() > USERS {
-                let message = format!("more than {USERS} users have the relation, which is too many for one answer");
-                return Err(OpenfgaError::TooComplex(message));
+    ) -> BoxFuture<'_, Result<ModelAnswer<Vec<SubjectRef>>, OpenfgaError>> {
+        Box::pin(async move {
+            let settled = self.settle_list(call, &terms, &question.resource.object_type).await?;
+            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.resource)).await?;
+            let schema = settled.ready.schema();
+            let asked_for = (question.subject_type.clone(), question.subject_relation.clone());
+            match &question.subject_relation {
+                None => validation::object_type(schema, &question.subject_type)?,
+                Some(name) => validation::relation(schema, &question.subject_type, name).map(drop)?,
             }
-            users.extend(batch.into_iter().map(|object_id| {
-                let (object_type, relation) = asked_for.clone();
-                SubjectRef { object: ObjectRef { object_type, object_id }, relation }
-            }));
-        }
-        Ok(settled.judged(users))
+            validation::relation(schema, &question.resource.object_type, &question.permission)?;
+            let settled = settled.with(terms.contextual)?;
+            if question.resource.object_id.is_wildcard() {
+                // No relationship can be about a wildcard object, so OpenFGA only finds the userset itself.
+                let userset = SubjectRef { object: question.resource, relation: Some(question.permission) };
+                let is_itself = asked_for == (userset.object.object_type.clone(), userset.relation.clone());
+                return Ok(settled.judged(is_itself.then_some(userset).into_iter().collect()));
+            }
+            let check_context = settled.read_context.check_context(terms.context);
+            let begin = move |ready: &ReadySchema| {
+                SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
+            };
+            let (progress, lookup) =
+                self.lookups.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
+            let (outlet, mut batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, "ask again"));
+            let next =
+                |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+                    let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
+                    let batch =
+                        found.into_iter().map(|FoundSubject { id, decision, excluded: _ }| decided(id, decision));
+                    let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
+                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+                };
+            tokio::spawn(progress.run(outlet, lookup, next));
+            let mut users = Vec::new();
+            while let Some(batch) = batches.recv().await {
+                let batch = batch?;
+                if users.len() + batch.len() > USERS {
+                    let message =
+                        format!("more than {USERS} users have the relation, which is too many for one answer");
+                    return Err(OpenfgaError::TooComplex(message));
+                }
+                users.extend(batch.into_iter().map(|object_id| {
+                    let (object_type, relation) = asked_for.clone();
+                    SubjectRef { object: ObjectRef { object_type, object_id }, relation }
+                }));
+            }
+            Ok(settled.judged(users))
+        })
     }
 
     async fn settle_list(
-        self,
+        &self,
         call: Call,
         terms: &QueryOptions,
         about: &TypeName,

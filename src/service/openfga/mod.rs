@@ -27,10 +27,11 @@ mod tests;
 mod validation;
 mod write;
 
+use std::sync::Arc;
+
 pub use changes::{Change, ReadChanges};
 pub use error::OpenfgaError;
 pub use expand::{Tree, TreeBody};
-pub(super) use models::{in_words, to_stored};
 use quorate_consistency::Zookie;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{ModelUlid, Tuple, TupleKey};
@@ -40,22 +41,11 @@ pub(super) use read::rows;
 pub use stores::{ListStores, Store};
 pub use write::Write;
 
-use super::{Consistency, Services};
+use crate::backend::Backend;
+use crate::{CheckService, Consistency, LookupService, StoreService};
 
 /// The default consistency: everything acknowledged before the request began.
 pub const CONSISTENCY: Consistency = Consistency::FullyConsistent;
-
-/// The use cases of OpenFGA's clients, based on [`Services`].
-#[derive(Clone, Copy)]
-pub struct Openfga<'s>(&'s Services);
-
-impl Services {
-    /// The use cases of OpenFGA's clients.
-    #[must_use]
-    pub fn openfga(&self) -> Openfga<'_> {
-        Openfga(self)
-    }
-}
 
 /// The terms on which a question is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,4 +104,24 @@ pub struct ListPage<T> {
     pub items: Vec<T>,
     /// Whether there are more.
     pub more: bool,
+}
+
+/// The use cases of OpenFGA's clients.
+#[derive(Clone)]
+pub struct OpenfgaService {
+    backend: Arc<Backend>,
+    checks: CheckService,
+    lookups: LookupService,
+    stores: StoreService,
+}
+
+impl OpenfgaService {
+    pub(crate) fn new(
+        backend: &Arc<Backend>,
+        checks: &CheckService,
+        lookups: &LookupService,
+        stores: &StoreService,
+    ) -> Self {
+        Self { backend: Arc::clone(backend), checks: checks.clone(), lookups: lookups.clone(), stores: stores.clone() }
+    }
 }

@@ -7,8 +7,8 @@ use quorate_core::model::{Error, ModelUlid, Revision, Rollout, StoreId, StoreUli
 use quorate_runtime::request_attributes::with_decisions;
 use quorate_storage::store::{Overlay, ReadView};
 
-use super::{ModelAnswer, Openfga, OpenfgaError, validation};
-use crate::read_context::{ReadContext, SchemaChoice};
+use super::{ModelAnswer, OpenfgaError, OpenfgaService, validation};
+use crate::backend::{ReadContext, SchemaChoice};
 use crate::schema_cache::ReadySchema;
 use crate::{Call, Consistency};
 
@@ -53,34 +53,34 @@ impl ModelContext {
     }
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// The basis of a request about the objects in `scope`.
     pub(super) async fn settle(
-        self,
+        &self,
         call: Call,
         consistency: &Consistency,
         scope: AnswerTypes<'_>,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let read_context = self.0.read_context_about(call, consistency, scope).await?;
-        let read_context = self.0.with_later_suspensions(call, read_context).await?;
+        let read_context = self.backend.read_context_about(call, consistency, scope).await?;
+        let read_context = self.backend.with_later_suspensions(call, read_context).await?;
         let is_newest = matches!(consistency, Consistency::FullyConsistent | Consistency::AtExactSnapshot(_));
         self.under_model(call, read_context, is_newest, named).await
     }
 
     /// The basis of a request that is about no objects.
     pub(super) async fn settle_at(
-        self,
+        &self,
         call: Call,
         requirement: Requirement,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let read_context = self.0.read_context(call, requirement).await?;
+        let read_context = self.backend.read_context(call, requirement).await?;
         self.under_model(call, read_context, requirement == Requirement::FullyConsistent, named).await
     }
 
     async fn under_model(
-        self,
+        &self,
         call: Call,
         mut read_context: ReadContext,
         is_newest: bool,
@@ -89,7 +89,7 @@ impl Openfga<'_> {
         let mut found = self.place(&read_context, named)?;
         if found.is_none() && !is_newest {
             // This node may lack the entry that wrote the model.
-            read_context = self.0.read_context(call, Requirement::FullyConsistent).await?;
+            read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             found = self.place(&read_context, named)?;
         }
         let Some(at) = found else {
@@ -108,14 +108,14 @@ impl Openfga<'_> {
     }
 
     /// The id by which clients know the store.
-    fn ulid(self, store: StoreId) -> Result<StoreUlid, Error> {
-        let found = self.0.views()?.directory().store(store)?;
+    fn ulid(&self, store: StoreId) -> Result<StoreUlid, Error> {
+        let found = self.backend.views()?.directory().store(store)?;
         Ok(found.map_or(StoreUlid::DEFAULT, |store| store.ulid))
     }
 
     /// Switches to the candidate that is being rolled out, if the request `is_in` its part and names no model.
     pub(super) async fn rolled_out(
-        self,
+        &self,
         call: Call,
         settled: ModelContext,
         is_in: impl Fn(&Rollout) -> bool,
@@ -129,7 +129,7 @@ impl Openfga<'_> {
     }
 
     async fn ready(
-        self,
+        &self,
         call: Call,
         read_context: &ReadContext,
         by: SchemaChoice,
@@ -138,14 +138,15 @@ impl Openfga<'_> {
             return Ok(ready);
         }
         let read_context = read_context.clone();
-        Ok(self.0.pool.run(call.deadline, move || read_context.ready(by)).await?)
+        Ok(self.backend.pool.run(call.deadline, move || read_context.ready(by)).await?)
     }
 
     /// The entry that wrote the model, if the state has it.
-    fn place(self, read_context: &ReadContext, named: Option<ModelUlid>) -> Result<Option<Revision>, OpenfgaError> {
+    fn place(&self, read_context: &ReadContext, named: Option<ModelUlid>) -> Result<Option<Revision>, OpenfgaError> {
         let found = match named {
             None => read_context.view.metadata().schema_revision(),
-            Some(id) => match self.0.schemas.named_model(read_context.store, id).and_then(|ready| ready.revision) {
+            Some(id) => match self.backend.schemas.named_model(read_context.store, id).and_then(|ready| ready.revision)
+            {
                 Some(at) => Ok(Some(at).filter(|at| *at <= read_context.view.revision())),
                 None => read_context.view.metadata().models().find(id),
             },

@@ -1,129 +1,131 @@
 //! Models: never changed or removed, read by their ids, and listed from the newest on.
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ModelUlid, Revision};
-use quorate_core::schema::{SchemaError, openfga};
+use quorate_core::schema::SchemaError;
 use quorate_raft::{FeatureLevel, OpenfgaChange, WriteModel};
 use quorate_storage::store::StoredModel;
 use rand::random;
 
-use super::{CheckQuery, ListPage, ModelAnswer, Openfga, OpenfgaError, validation};
-use crate::idempotency::{keyed, settled};
+use super::{CheckQuery, ListPage, ModelAnswer, OpenfgaError, OpenfgaService, validation};
+use crate::backend::{keyed, settled};
 use crate::request_digest::RepeatableWrite;
+use crate::schema_text::to_stored;
 use crate::{Call, WriteReceipt};
 
 /// A list ends early after this many bytes of text: an answer is one message.
 const LISTED_BYTES: usize = 8 << 20;
 
-/// Converts a valid model to its stored form: JSON stays as it is, and the text of the language becomes JSON.
-pub(crate) fn to_stored(text: String) -> Result<String, SchemaError> {
-    let model = openfga::Model::read(&text)?;
-    model.compile_new().map_err(|error| *error.error)?;
-    Ok(if text.trim_start().starts_with('{') { text } else { model.to_json().to_string() })
-}
-
-/// Converts a model to the text of the language, or to JSON with line breaks if that text cannot express it.
-pub(crate) fn in_words(stored: &str) -> Option<String> {
-    let model = openfga::Model::read(stored).ok()?;
-    Some(model.to_dsl().unwrap_or_else(|_| format!("{:#}", model.to_json())))
-}
-
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Writes a model, which is the latest from then on. `id` can be the id that it has elsewhere. If the same model
     /// already exists with this id, the write succeeds.
-    pub async fn write_model(
-        self,
+    pub fn write_model(
+        &self,
         call: Call,
         text: String,
         id: Option<ModelUlid>,
-    ) -> Result<ModelAnswer<()>, OpenfgaError> {
-        let ModelAnswer { value: _, model, zookie } = self.write_model_once(call, text, id, None).await?;
-        Ok(ModelAnswer { value: (), model, zookie })
+    ) -> BoxFuture<'_, Result<ModelAnswer<()>, OpenfgaError>> {
+        Box::pin(async move {
+            let ModelAnswer { value: _, model, zookie } = self.write_model_once(call, text, id, None).await?;
+            Ok(ModelAnswer { value: (), model, zookie })
+        })
     }
 
     /// Writes a model with the client's idempotency key, if any. Returns whether it took effect before.
-    pub async fn write_model_once(
-        self,
+    pub fn write_model_once(
+        &self,
         call: Call,
         text: String,
         id: Option<ModelUlid>,
         key: Option<IdempotencyKey>,
-    ) -> Result<ModelAnswer<bool>, OpenfgaError> {
-        self.0.require_level(call.deadline, FeatureLevel::LANGUAGES, "no model was written: that needs").await?;
-        let views = self.0.views()?;
-        let level = views.level();
-        // Below that level the key is not remembered, and repeating the write adds another model with the same content.
-        let request =
-            keyed(key, RepeatableWrite::Schema { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
-        // A client that sent a message has not seen its JSON, so a position in that would mislead.
-        let is_json = text.trim_start().starts_with('{');
-        let told = move |error: SchemaError| if is_json { error.message } else { error.to_string() };
-        let judge = move || Ok(to_stored(text).map_err(told));
-        let text = self.0.pool.run(call.deadline, judge).await?.map_err(OpenfgaError::InvalidModel)?;
-        let id = id.unwrap_or(ModelUlid::new(views.now(), random()));
-        let write = WriteModel { store: call.store, id, text: text.clone() };
-        let change = match request {
-            Some(request) => OpenfgaChange::WriteModelOnce { write, request },
-            None => OpenfgaChange::WriteModel(write),
-        };
-        let written = settled::<OpenfgaChange>(self.0.propose(call, change.into()).await?)?;
-        if written.outcome.is_err() && *self.read_model(call, id).await?.schema.text != *text {
-            return Err(OpenfgaError::Conflict(format!("no model was written: another one has the id {id}")));
-        }
-        let model = if written.repeated { self.brought_by(call, written.revision).await? } else { id };
-        let WriteReceipt { zookie, replayed } = self.0.written(call.store, written.revision, written.repeated)?;
-        Ok(ModelAnswer { value: replayed, model, zookie })
+    ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
+        Box::pin(async move {
+            self.backend
+                .require_level(call.deadline, FeatureLevel::LANGUAGES, "no model was written: that needs")
+                .await?;
+            let views = self.backend.views()?;
+            let level = views.level();
+            // Below that level the key is not remembered, and repeating the write adds another model with the same content.
+            let request =
+                keyed(key, RepeatableWrite::Schema { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
+            // A client that sent a message has not seen its JSON, so a position in that would mislead.
+            let is_json = text.trim_start().starts_with('{');
+            let told = move |error: SchemaError| if is_json { error.message } else { error.to_string() };
+            let judge = move || Ok(to_stored(text).map_err(told));
+            let text = self.backend.pool.run(call.deadline, judge).await?.map_err(OpenfgaError::InvalidModel)?;
+            let id = id.unwrap_or(ModelUlid::new(views.now(), random()));
+            let write = WriteModel { store: call.store, id, text: text.clone() };
+            let change = match request {
+                Some(request) => OpenfgaChange::WriteModelOnce { write, request },
+                None => OpenfgaChange::WriteModel(write),
+            };
+            let written = settled::<OpenfgaChange>(self.backend.propose(call, change.into()).await?)?;
+            if written.outcome.is_err() && *self.read_model(call, id).await?.schema.text != *text {
+                return Err(OpenfgaError::Conflict(format!("no model was written: another one has the id {id}")));
+            }
+            let model = if written.repeated { self.brought_by(call, written.revision).await? } else { id };
+            let WriteReceipt { zookie, replayed } =
+                self.backend.written(call.store, written.revision, written.repeated)?;
+            Ok(ModelAnswer { value: replayed, model, zookie })
+        })
     }
 
     /// The model that the entry at `at` wrote.
-    async fn brought_by(self, call: Call, at: Revision) -> Result<ModelUlid, OpenfgaError> {
-        let view = self.0.read_context(call, Requirement::AtLeastAsFresh(at)).await?.view;
+    async fn brought_by(&self, call: Call, at: Revision) -> Result<ModelUlid, OpenfgaError> {
+        let view = self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?.view;
         let after = Revision::new(at.index().saturating_add(1));
-        let found = self.0.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
+        let found =
+            self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?.pop())).await?;
         let missing = || Error::new(ErrorCode::Internal, format!("the model written at {at} is missing"));
         Ok(found.filter(|model| model.schema.revision == at).ok_or_else(missing)?.id)
     }
 
     /// A model as it was written.
-    pub async fn read_model(self, call: Call, id: ModelUlid) -> Result<StoredModel, OpenfgaError> {
-        // It never changes, so any state that has it will do.
-        let settled = self.settle_at(call, Requirement::MinimizeLatency, Some(id)).await?;
-        let view = settled.read_context.view;
-        let at = settled.at;
-        let after = Revision::new(at.index().saturating_add(1));
-        let found = self.0.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?)).await?;
-        found.into_iter().find(|model| model.id == id).ok_or(OpenfgaError::ModelNotFound(id))
+    pub fn read_model(&self, call: Call, id: ModelUlid) -> BoxFuture<'_, Result<StoredModel, OpenfgaError>> {
+        Box::pin(async move {
+            // It never changes, so any state that has it will do.
+            let settled = self.settle_at(call, Requirement::MinimizeLatency, Some(id)).await?;
+            let view = settled.read_context.view;
+            let at = settled.at;
+            let after = Revision::new(at.index().saturating_add(1));
+            let found =
+                self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?)).await?;
+            found.into_iter().find(|model| model.id == id).ok_or(OpenfgaError::ModelNotFound(id))
+        })
     }
 
     /// Lists at most `most` models from the newest to the oldest, beginning after `after` if there is one.
-    pub async fn list_models(
-        self,
+    pub fn list_models(
+        &self,
         call: Call,
         after: Option<ModelUlid>,
         most: usize,
-    ) -> Result<ListPage<StoredModel>, OpenfgaError> {
-        let view = self.0.read_context(call, Requirement::FullyConsistent).await?.view;
-        let list = move || {
-            let mut before = match after {
-                None => Revision::new(u64::MAX),
-                Some(id) => match view.metadata().models().find(id)? {
-                    Some(at) => at,
-                    None => return Ok(None),
-                },
-            };
-            let mut items = Vec::new();
-            let mut bytes = 0;
-            while items.len() < most && bytes < LISTED_BYTES {
-                let Some(next) = view.metadata().models().list(before, 1)?.pop() else {
-                    return Ok(Some(ListPage { items, more: false }));
+    ) -> BoxFuture<'_, Result<ListPage<StoredModel>, OpenfgaError>> {
+        Box::pin(async move {
+            let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
+            let list = move || {
+                let mut before = match after {
+                    None => Revision::new(u64::MAX),
+                    Some(id) => match view.metadata().models().find(id)? {
+                        Some(at) => at,
+                        None => return Ok(None),
+                    },
                 };
-                before = next.schema.revision;
-                bytes += next.schema.text.len();
-                items.push(next);
-            }
-            Ok(Some(ListPage { items, more: !view.metadata().models().list(before, 1)?.is_empty() }))
-        };
-        self.0.pool.run(call.deadline, list).await?.ok_or(OpenfgaError::InvalidCursor)
+                let mut items = Vec::new();
+                let mut bytes = 0;
+                while items.len() < most && bytes < LISTED_BYTES {
+                    let Some(next) = view.metadata().models().list(before, 1)?.pop() else {
+                        return Ok(Some(ListPage { items, more: false }));
+                    };
+                    before = next.schema.revision;
+                    bytes += next.schema.text.len();
+                    items.push(next);
+                }
+                Ok(Some(ListPage { items, more: !view.metadata().models().list(before, 1)?.is_empty() }))
+            };
+            self.backend.pool.run(call.deadline, list).await?.ok_or(OpenfgaError::InvalidCursor)
+        })
     }
 }
 
@@ -132,39 +134,43 @@ impl Openfga<'_> {
 /// Limit of the assertions of one model, in bytes.
 const ASSERTIONS_BYTES: usize = 64_000;
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Replaces the assertions of a model by `bytes`, which encode `asserted`.
-    pub async fn write_assertions(
-        self,
+    pub fn write_assertions<'a>(
+        &'a self,
         call: Call,
         model: ModelUlid,
-        asserted: &[CheckQuery],
+        asserted: &'a [CheckQuery],
         bytes: Vec<u8>,
-    ) -> Result<Zookie, OpenfgaError> {
-        if bytes.len() > ASSERTIONS_BYTES {
-            return Err(OpenfgaError::Validation(format!(
-                "the assertions have {} bytes; the limit is {ASSERTIONS_BYTES}",
-                bytes.len()
-            )));
-        }
-        let judged = self.settle_at(call, Requirement::MinimizeLatency, Some(model)).await?;
-        for CheckQuery { key, contextual, context: _ } in asserted {
-            let schema = judged.ready.schema();
-            validation::question(schema, key)?;
-            let fits = contextual.iter().try_for_each(|tuple| validation::tuple(schema, tuple));
-            fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
-        }
-        let change = OpenfgaChange::WriteAssertions { store: call.store, model, bytes };
-        let written = settled::<OpenfgaChange>(self.0.propose(call, change.into()).await?)?;
-        let refused = |refusal| Error::new(ErrorCode::Internal, format!("assertions came to {refusal:?}"));
-        written.outcome.map_err(refused)?;
-        Ok(self.0.written(call.store, written.revision, written.repeated)?.zookie)
+    ) -> BoxFuture<'a, Result<Zookie, OpenfgaError>> {
+        Box::pin(async move {
+            if bytes.len() > ASSERTIONS_BYTES {
+                return Err(OpenfgaError::Validation(format!(
+                    "the assertions have {} bytes; the limit is {ASSERTIONS_BYTES}",
+                    bytes.len()
+                )));
+            }
+            let judged = self.settle_at(call, Requirement::MinimizeLatency, Some(model)).await?;
+            for CheckQuery { key, contextual, context: _ } in asserted {
+                let schema = judged.ready.schema();
+                validation::question(schema, key)?;
+                let fits = contextual.iter().try_for_each(|tuple| validation::tuple(schema, tuple));
+                fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
+            }
+            let change = OpenfgaChange::WriteAssertions { store: call.store, model, bytes };
+            let written = settled::<OpenfgaChange>(self.backend.propose(call, change.into()).await?)?;
+            let refused = |refusal| Error::new(ErrorCode::Internal, format!("assertions came to {refusal:?}"));
+            written.outcome.map_err(refused)?;
+            Ok(self.backend.written(call.store, written.revision, written.repeated)?.zookie)
+        })
     }
 
     /// The assertions of a model; empty if there are none.
-    pub async fn read_assertions(self, call: Call, model: ModelUlid) -> Result<Vec<u8>, OpenfgaError> {
-        let settled = self.settle_at(call, Requirement::FullyConsistent, Some(model)).await?;
-        let view = settled.read_context.view;
-        Ok(self.0.pool.run(call.deadline, move || Ok(view.metadata().models().assertions(model)?)).await?)
+    pub fn read_assertions(&self, call: Call, model: ModelUlid) -> BoxFuture<'_, Result<Vec<u8>, OpenfgaError>> {
+        Box::pin(async move {
+            let settled = self.settle_at(call, Requirement::FullyConsistent, Some(model)).await?;
+            let view = settled.read_context.view;
+            Ok(self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().assertions(model)?)).await?)
+        })
     }
 }

@@ -2,14 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Requirement};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, StoreId, TimestampMs, Tuple, TupleFilter, TupleKey};
 use quorate_storage::store::TupleRow;
 
-use super::{Openfga, OpenfgaError, Page};
+use super::{OpenfgaError, OpenfgaService, Page};
+use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
-use crate::read_context::ReadContext;
 use crate::request_digest::PagedRead;
 use crate::{Call, Consistency};
 
@@ -29,47 +30,50 @@ pub struct Read {
     pub most: usize,
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Relationships with the times at which they were written, in the order of the store. All pages read the state of
     /// the first, or the latest state once that one has expired from history.
-    pub async fn read(self, call: Call, read: Read) -> Result<Page<(Tuple, TimestampMs)>, OpenfgaError> {
-        let Read { consistency, filter, cursor, most } = read;
-        let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) });
-        let (read_context, after) = match cursor.as_str() {
-            "" => {
-                let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
-                (self.0.read_context_about(call, &consistency, scope).await?, None)
-            }
-            token => {
-                let cursor = Cursor::decode(token)?;
-                cursor.belongs(self.0.lineage()?, digest)?;
-                let read_context = self.0.read_context(call, Requirement::AtExactSnapshot(cursor.revision)).await;
-                let read_context = match read_context {
-                    Err(error) if error.code == ErrorCode::RevisionExpired => {
-                        self.0.read_context(call, Requirement::FullyConsistent).await?
-                    }
-                    read_context => read_context?,
-                };
-                (read_context, Some(cursor.after.tuple()?))
-            }
-        };
-        let zookie = read_context.zookie;
-        let created_at = self.created_at(call.store)?;
-        let look = move |cancel_token: &CancelToken| {
-            let (rows, more) = rows(&read_context, &filter, after, most, cancel_token)?;
-            let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
-            let dated = |row: TupleRow| Ok::<_, Error>((write_time(&read_context, &row, created_at)?, row.tuple));
-            let items = rows.into_iter().map(|row| dated(row).map(|(time, tuple)| (tuple, time)));
-            Ok((items.collect::<Result<_, _>>()?, last))
-        };
-        let (items, last) = self.0.pool.evaluate(call.deadline, look).await?;
-        let next = last.map(|last| Cursor::after(zookie, digest, StreamPosition::Tuple(last)).encode());
-        Ok(Page { items, cursor: next.unwrap_or_default() })
+    pub fn read(&self, call: Call, read: Read) -> BoxFuture<'_, Result<Page<(Tuple, TimestampMs)>, OpenfgaError>> {
+        Box::pin(async move {
+            let Read { consistency, filter, cursor, most } = read;
+            let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) });
+            let (read_context, after) = match cursor.as_str() {
+                "" => {
+                    let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
+                    (self.backend.read_context_about(call, &consistency, scope).await?, None)
+                }
+                token => {
+                    let cursor = Cursor::decode(token)?;
+                    cursor.belongs(self.backend.lineage()?, digest)?;
+                    let read_context =
+                        self.backend.read_context(call, Requirement::AtExactSnapshot(cursor.revision)).await;
+                    let read_context = match read_context {
+                        Err(error) if error.code == ErrorCode::RevisionExpired => {
+                            self.backend.read_context(call, Requirement::FullyConsistent).await?
+                        }
+                        read_context => read_context?,
+                    };
+                    (read_context, Some(cursor.after.tuple()?))
+                }
+            };
+            let zookie = read_context.zookie;
+            let created_at = self.created_at(call.store)?;
+            let look = move |cancel_token: &CancelToken| {
+                let (rows, more) = rows(&read_context, &filter, after, most, cancel_token)?;
+                let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
+                let dated = |row: TupleRow| Ok::<_, Error>((write_time(&read_context, &row, created_at)?, row.tuple));
+                let items = rows.into_iter().map(|row| dated(row).map(|(time, tuple)| (tuple, time)));
+                Ok((items.collect::<Result<_, _>>()?, last))
+            };
+            let (items, last) = self.backend.pool.evaluate(call.deadline, look).await?;
+            let next = last.map(|last| Cursor::after(zookie, digest, StreamPosition::Tuple(last)).encode());
+            Ok(Page { items, cursor: next.unwrap_or_default() })
+        })
     }
 
     /// When the store was created.
-    pub(super) fn created_at(self, store: StoreId) -> Result<TimestampMs, Error> {
-        let found = self.0.views()?.directory().store(store)?;
+    pub(super) fn created_at(&self, store: StoreId) -> Result<TimestampMs, Error> {
+        let found = self.backend.views()?.directory().store(store)?;
         Ok(found.map(|store| store.ulid.time()).unwrap_or_default())
     }
 }

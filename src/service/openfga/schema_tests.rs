@@ -8,7 +8,7 @@ use quorate_core::model::{
 };
 use quorate_raft::FeatureLevel;
 
-use super::{Openfga, QueryOptions, Write};
+use super::{OpenfgaService, QueryOptions, Write};
 use crate::testing::{TestNode, call};
 use crate::{Call, CheckItem, OtherSchema, Services, WriteSchema};
 
@@ -33,18 +33,18 @@ impl World {
     async fn new() -> Self {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::KEYED_MODELS);
-        let store = services.openfga().create_store(call(), "Acme & Co".to_owned(), None).await.expect("new");
+        let store = services.openfga.create_store(call(), "Acme & Co".to_owned(), None).await.expect("new");
         let call = Call { store: store.id, language: Language::Openfga, ..call() };
         Self { node, services, call }
     }
 
-    fn fga(&self) -> Openfga<'_> {
-        self.services.openfga()
+    fn fga(&self) -> &OpenfgaService {
+        &self.services.openfga
     }
 
     async fn write(&self, text: &str, key: &str) -> (ModelUlid, bool) {
         let new = WriteSchema { text: text.to_owned(), key: IdempotencyKey::new(key).ok() };
-        let (written, model) = self.services.write_schema_or_model(self.call, new).await.expect("valid");
+        let (written, model) = self.services.schemas.write_schema_or_model(self.call, new).await.expect("valid");
         (model.expect("the store has models"), written.replayed)
     }
 }
@@ -65,18 +65,18 @@ async fn a_model_is_written_once_under_its_key_and_read_as_text() {
     let (second, _) = world.write(&MODEL.replace("or owner", "but not owner"), "other").await;
     assert_eq!(world.write(MODEL, "k").await, (first, true));
     let reused = WriteSchema { text: MODEL.replace("owner", "author"), key: IdempotencyKey::new("k").ok() };
-    let error = world.services.write_schema(world.call, reused).await.expect_err("another request");
+    let error = world.services.schemas.write_schema(world.call, reused).await.expect_err("another request");
     assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
 
     let listed = world.fga().list_models(world.call, None, 9).await.expect("there").items;
     assert_eq!(listed.iter().map(|model| model.id).collect::<Vec<_>>(), [second, first]);
     assert!(listed.iter().all(|model| model.schema.text.starts_with('{')), "{listed:?}");
-    let read = world.services.read_schema(world.call).await.expect("there").text;
+    let read = world.services.schemas.read_schema(world.call).await.expect("there").text;
     assert_eq!(read.trim_end(), MODEL.replace("or owner", "but not owner").trim_end());
 
-    let versions = world.services.schema_versions(world.call, None, 0).await.expect("there").versions;
+    let versions = world.services.versions.schema_versions(world.call, None, 0).await.expect("there").versions;
     assert_eq!(versions.iter().map(|version| version.model).collect::<Vec<_>>(), [Some(second), Some(first)]);
-    let shown = world.services.read_schema_version(world.call, versions[1].id).await.expect("there");
+    let shown = world.services.versions.read_schema_version(world.call, versions[1].id).await.expect("there");
     assert_eq!(shown.trim_end(), MODEL.trim_end());
 }
 
@@ -85,15 +85,15 @@ async fn a_model_is_written_once_under_its_key_and_read_as_text() {
 async fn a_key_is_let_pass_where_no_node_may_keep_it() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::LANGUAGES);
-    let store = services.openfga().create_store(call(), "acme".to_owned(), None).await.expect("new");
+    let store = services.openfga.create_store(call(), "acme".to_owned(), None).await.expect("new");
     let world = World { call: Call { store: store.id, language: Language::Openfga, ..call() }, node, services };
     let first = world.write(MODEL, "k").await;
     let second = world.write(MODEL, "k").await;
     assert!(first.0 != second.0 && !second.1, "{first:?} {second:?}");
-    let error = world.services.keep_schema(world.call, MODEL.to_owned()).await.expect_err("too early");
+    let error = world.services.releases.keep_schema(world.call, MODEL.to_owned()).await.expect_err("too early");
     assert!(error.message.contains("feature level 7"), "{error}");
     world.node.raise(FeatureLevel::KEYED_MODELS);
-    world.services.keep_schema(world.call, MODEL.to_owned()).await.expect("valid");
+    world.services.releases.keep_schema(world.call, MODEL.to_owned()).await.expect("valid");
 }
 
 #[tokio::test]
@@ -109,9 +109,9 @@ async fn a_text_in_the_other_language_is_told_apart_from_a_mistake() {
         (call(), "definition user {", ErrorCode::SchemaParse, ""),
     ] {
         for error in [
-            world.services.write_schema(call, text.to_owned()).await.map(drop).expect_err(text),
-            world.services.plan_schema(call, text.to_owned()).await.map(drop).expect_err(text),
-            world.services.keep_schema(call, text.to_owned()).await.map(drop).expect_err(text),
+            world.services.schemas.write_schema(call, text.to_owned()).await.map(drop).expect_err(text),
+            world.services.schemas.plan_schema(call, text.to_owned()).await.map(drop).expect_err(text),
+            world.services.releases.keep_schema(call, text.to_owned()).await.map(drop).expect_err(text),
         ] {
             assert_eq!(error.code, expected, "{text}: {error}");
             assert!(error.message.contains(said), "{text}: {error}");
@@ -126,7 +126,7 @@ async fn a_plan_says_what_will_count_for_nothing() {
     world.write(MODEL, "k").await;
     let writes = ["owner", "viewer"].map(|relation| Tuple::unqualified(key(relation))).to_vec();
     world.fga().write(world.call, Write { writes, ..Write::default() }).await.expect("valid");
-    let plan = |text: String| world.services.plan_schema(world.call, text);
+    let plan = |text: String| world.services.schemas.plan_schema(world.call, text);
     assert_eq!(plan(MODEL.to_owned()).await.expect("valid").changes, []);
     for (text, expected) in [
         (MODEL.replace("viewer: [user] or owner", "viewer: owner"), "`doc#viewer` no longer accepts relationships"),
@@ -138,11 +138,11 @@ async fn a_plan_says_what_will_count_for_nothing() {
         assert!(found.obstacles.is_empty() && !found.changes.is_empty(), "{text}: {found:?}");
         let first = found.without_effect.first().expect("something is left behind");
         assert!(first.reason.contains(expected) && !first.examples.is_empty(), "{text}: {found:?}");
-        world.services.write_schema(world.call, text).await.expect("nothing is in its way");
-        world.services.write_schema(world.call, MODEL.to_owned()).await.expect("back again");
+        world.services.schemas.write_schema(world.call, text).await.expect("nothing is in its way");
+        world.services.schemas.write_schema(world.call, MODEL.to_owned()).await.expect("back again");
     }
     let with = |parameter: &str| format!("{MODEL}condition near({parameter}) {{\n  true\n}}\n");
-    world.services.write_schema(world.call, with("at: int")).await.expect("valid");
+    world.services.schemas.write_schema(world.call, with("at: int")).await.expect("valid");
     for (parameter, change) in [("to: int", "is gone"), ("at: string", "has another type")] {
         let found = plan(with(parameter)).await.expect("valid").without_effect;
         let expected = format!("parameter `at` of condition `near` {change}: ");
@@ -162,12 +162,12 @@ async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
     let strict = MODEL.replace(" or owner", "");
     let services = &world.services;
     let call = world.call;
-    let kept = services.keep_schema(call, strict.clone()).await.expect("valid").version;
-    assert_eq!(services.keep_schema(call, strict.clone()).await.expect("the same").version, kept);
-    assert_eq!(services.read_schema_version(call, kept).await.expect("kept").trim_end(), strict.trim_end());
-    let in_force = services.schema_versions(call, None, 0).await.expect("there").versions.remove(0);
+    let kept = services.releases.keep_schema(call, strict.clone()).await.expect("valid").version;
+    assert_eq!(services.releases.keep_schema(call, strict.clone()).await.expect("the same").version, kept);
+    assert_eq!(services.versions.read_schema_version(call, kept).await.expect("kept").trim_end(), strict.trim_end());
+    let in_force = services.versions.schema_versions(call, None, 0).await.expect("there").versions.remove(0);
     assert_eq!(in_force.model, Some(latest));
-    let changes = services.diff_schema_versions(call, in_force.id, kept).await.expect("both are there");
+    let changes = services.versions.diff_schema_versions(call, in_force.id, kept).await.expect("both are there");
     assert!(!changes.is_empty());
 
     let view = || key("viewer");
@@ -175,16 +175,17 @@ async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
     let TupleKey { resource, relation, subject } = view();
     let item = CheckItem { resource, permission: relation, subject, context: Default::default() };
     let consistency = super::CONSISTENCY;
-    let compared = services.compare_checks(call, &consistency, OtherSchema::Version(kept), vec![item]).await;
+    let compared = services.shadows.compare_checks(call, &consistency, OtherSchema::Version(kept), vec![item]).await;
     let differences = compared.expect("both answer").differences;
     let answers = differences.iter().map(|(_, it)| (&it.answered, &it.tried)).next().expect("it would be denied");
     assert_eq!(answers.0.as_ref().expect("answers").decision, Decision::Allowed);
     assert_eq!(answers.1.as_ref().expect("answers").decision, Decision::Denied);
-    let tried = services.start_shadow(call, OtherSchema::Version(kept), RolloutShare::WHOLE).await.expect("kept");
+    let tried =
+        services.shadows.start_shadow(call, OtherSchema::Version(kept), RolloutShare::WHOLE).await.expect("kept");
     assert_eq!(tried.name, kept.to_string());
-    let error = services.release_schema(call, kept).await.expect_err("requests name models");
+    let error = services.releases.release_schema(call, kept).await.expect_err("requests name models");
     assert!(error.code == ErrorCode::WrongState && error.message.contains("OpenFGA models"), "{error}");
-    services.retire_schema(call, kept).await.expect("kept");
+    services.releases.retire_schema(call, kept).await.expect("kept");
 }
 
 /// Requests that name a model get that one, and the rollout decides for all others.
@@ -193,16 +194,23 @@ async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
     let world = World::new().await;
     let services = &world.services;
     let call = world.call;
-    let early = services.keep_schema(call, MODEL.to_owned()).await.expect("valid").version;
-    let error =
-        services.start_rollout(call, early, RolloutBy::Subject, RolloutShare::WHOLE).await.expect_err("no model yet");
+    let early = services.releases.keep_schema(call, MODEL.to_owned()).await.expect("valid").version;
+    let error = services
+        .releases
+        .start_rollout(call, early, RolloutBy::Subject, RolloutShare::WHOLE)
+        .await
+        .expect_err("no model yet");
     assert_eq!(error.code, ErrorCode::SchemaNotFound);
     let (first, _) = world.write(MODEL, "k").await;
     let writes = |relation| Write { writes: vec![Tuple::unqualified(key(relation))], ..Write::default() };
     world.fga().write(call, writes("owner")).await.expect("valid");
     let strict = MODEL.replace(" or owner", "");
-    let kept = services.keep_schema(call, strict.clone()).await.expect("valid").version;
-    services.start_rollout(call, kept, RolloutBy::Subject, RolloutShare::WHOLE).await.expect("nothing is in its way");
+    let kept = services.releases.keep_schema(call, strict.clone()).await.expect("valid").version;
+    services
+        .releases
+        .start_rollout(call, kept, RolloutBy::Subject, RolloutShare::WHOLE)
+        .await
+        .expect("nothing is in its way");
 
     let asked =
         || vec![super::CheckQuery { key: key("viewer"), contextual: Vec::new(), context: Default::default() }; 2];
@@ -223,14 +231,14 @@ async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
     assert_eq!((views(None).await, views(Some(first)).await), (false, true));
     world.fga().write(call, writes("viewer")).await.expect("writes go on");
     assert!(views(None).await);
-    services.stop_rollout(call).await.expect("it runs");
-    services.start_rollout(call, kept, RolloutBy::Resource, RolloutShare::WHOLE).await.expect("again");
-    services.finish_rollout(call).await.expect("it runs");
+    services.releases.stop_rollout(call).await.expect("it runs");
+    services.releases.start_rollout(call, kept, RolloutBy::Resource, RolloutShare::WHOLE).await.expect("again");
+    services.releases.finish_rollout(call).await.expect("it runs");
 
-    let versions = services.schema_versions(call, None, 0).await.expect("there").versions;
+    let versions = services.versions.schema_versions(call, None, 0).await.expect("there").versions;
     assert_eq!((versions[0].id, versions[1].model), (kept, Some(first)));
     let latest = world.fga().list_models(call, None, 1).await.expect("there").items.pop().expect("one");
     assert_eq!(Some(latest.id), versions[0].model);
-    assert_eq!(services.read_schema(call).await.expect("there").text.trim_end(), strict.trim_end());
+    assert_eq!(services.schemas.read_schema(call).await.expect("there").text.trim_end(), strict.trim_end());
     assert!(views(Some(latest.id)).await);
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -12,9 +13,9 @@ use quorate_core::model::{
 use quorate_raft::{CreateStore, CreateStoreRefusal, OpenfgaChange};
 use rand::random;
 
-use super::{ListPage, Openfga, OpenfgaError};
+use super::{ListPage, OpenfgaError, OpenfgaService};
 use crate::Call;
-use crate::idempotency::settled;
+use crate::backend::settled;
 
 /// Stores that are read at once.
 const AT_ONCE: usize = 1000;
@@ -50,82 +51,97 @@ impl From<StoreRecord> for Store {
     }
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Creates a store. `id` can be the id that it has elsewhere. `name` also becomes its unique name for operators, if
     /// it is valid as one and not taken. If a store with this id and name already exists, the call succeeds.
-    pub async fn create_store(self, call: Call, name: String, id: Option<StoreUlid>) -> Result<Store, OpenfgaError> {
-        self.0.require_level_of(call, Language::Openfga).await?;
-        let ulid = id.unwrap_or(StoreUlid::new(self.0.views()?.now(), random()));
-        let own = StoreName::new(&format!("fga-{}", ulid.to_string().to_lowercase())).map_err(Error::from)?;
-        let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];
-        for (called, label) in names {
-            let Some(called) = called else { continue };
-            let create = CreateStore { ulid, name: called, language: Language::Openfga };
-            let change = OpenfgaChange::CreateStore { create, label };
-            let created = settled::<CreateStore>(self.0.propose(call, change.into()).await?)?;
-            match created.outcome {
-                Ok(id) => {
-                    self.0.written(id, created.revision, created.repeated)?;
-                    return Ok(Store { id, ulid, name, created_at: ulid.time() });
-                }
-                Err(CreateStoreRefusal::Exists) => {}
-                Err(CreateStoreRefusal::TooMany { limit }) => {
-                    let message =
-                        format!("no store was created: the limit of {limit} stores is reached; delete one first");
-                    return Err(Error::new(ErrorCode::ResourceExhausted, message).into());
+    pub fn create_store(
+        &self,
+        call: Call,
+        name: String,
+        id: Option<StoreUlid>,
+    ) -> BoxFuture<'_, Result<Store, OpenfgaError>> {
+        Box::pin(async move {
+            self.stores.require_level_of(call, Language::Openfga).await?;
+            let ulid = id.unwrap_or(StoreUlid::new(self.backend.views()?.now(), random()));
+            let own = StoreName::new(&format!("fga-{}", ulid.to_string().to_lowercase())).map_err(Error::from)?;
+            let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];
+            for (called, label) in names {
+                let Some(called) = called else { continue };
+                let create = CreateStore { ulid, name: called, language: Language::Openfga };
+                let change = OpenfgaChange::CreateStore { create, label };
+                let created = settled::<CreateStore>(self.backend.propose(call, change.into()).await?)?;
+                match created.outcome {
+                    Ok(id) => {
+                        self.backend.written(id, created.revision, created.repeated)?;
+                        return Ok(Store { id, ulid, name, created_at: ulid.time() });
+                    }
+                    Err(CreateStoreRefusal::Exists) => {}
+                    Err(CreateStoreRefusal::TooMany { limit }) => {
+                        let message =
+                            format!("no store was created: the limit of {limit} stores is reached; delete one first");
+                        return Err(Error::new(ErrorCode::ResourceExhausted, message).into());
+                    }
                 }
             }
-        }
-        match self.find_store(ulid, call.deadline).await {
-            Ok(store) if store.name == name => Ok(store),
-            _ => Err(OpenfgaError::Conflict(format!("no store was created: another one has the id {ulid}"))),
-        }
+            match self.find_store(ulid, call.deadline).await {
+                Ok(store) if store.name == name => Ok(store),
+                _ => Err(OpenfgaError::Conflict(format!("no store was created: another one has the id {ulid}"))),
+            }
+        })
     }
 
     /// Finds the store with this id. A store of another language does not count.
-    pub async fn find_store(self, ulid: StoreUlid, deadline: Instant) -> Result<Store, OpenfgaError> {
-        // This node may not know of a deletion yet.
-        self.0.views()?.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
-        let found = self.0.find_store(&StoreRef::Ulid(ulid), deadline).await?;
-        if found.language == Language::Openfga { Ok(found.into()) } else { Err(OpenfgaError::StoreNotFound) }
+    pub fn find_store(&self, ulid: StoreUlid, deadline: Instant) -> BoxFuture<'_, Result<Store, OpenfgaError>> {
+        Box::pin(async move {
+            // This node may not know of a deletion yet.
+            self.backend.views()?.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
+            let found = self.stores.find_store(&StoreRef::Ulid(ulid), deadline).await?;
+            if found.language == Language::Openfga { Ok(found.into()) } else { Err(OpenfgaError::StoreNotFound) }
+        })
     }
 
     /// Stores in the order of their ids.
-    pub async fn list_stores(self, call: Call, list: ListStores) -> Result<ListPage<Store>, OpenfgaError> {
-        let views = Arc::clone(self.0.views()?);
-        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
-        let look = move |cancel_token: &CancelToken| {
-            let ListStores { mut after, name, most } = list;
-            let is_meant = |store: &StoreRecord| {
-                let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
-                store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
-            };
-            let mut items: Vec<Store> = Vec::new();
-            while cancel_token.waits() {
-                let part = views.directory().list_stores_by_id(after, AT_ONCE)?;
-                let is_last = part.len() < AT_ONCE;
-                after = part.last().map(|store| store.ulid);
-                items.extend(part.into_iter().filter(is_meant).map(Store::from));
-                if items.len() > most || is_last {
-                    let more = items.len() > most;
-                    items.truncate(most);
-                    return Ok(ListPage { items, more });
+    pub fn list_stores(&self, call: Call, list: ListStores) -> BoxFuture<'_, Result<ListPage<Store>, OpenfgaError>> {
+        Box::pin(async move {
+            let views = Arc::clone(self.backend.views()?);
+            views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
+            let look = move |cancel_token: &CancelToken| {
+                let ListStores { mut after, name, most } = list;
+                let is_meant = |store: &StoreRecord| {
+                    let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
+                    store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
+                };
+                let mut items: Vec<Store> = Vec::new();
+                while cancel_token.waits() {
+                    let part = views.directory().list_stores_by_id(after, AT_ONCE)?;
+                    let is_last = part.len() < AT_ONCE;
+                    after = part.last().map(|store| store.ulid);
+                    items.extend(part.into_iter().filter(is_meant).map(Store::from));
+                    if items.len() > most || is_last {
+                        let more = items.len() > most;
+                        items.truncate(most);
+                        return Ok(ListPage { items, more });
+                    }
                 }
-            }
-            Err(Error::new(ErrorCode::DeadlineExceeded, "the deadline passed while the stores were listed"))
-        };
-        Ok(self.0.pool.evaluate(call.deadline, look).await?)
+                Err(Error::new(ErrorCode::DeadlineExceeded, "the deadline passed while the stores were listed"))
+            };
+            Ok(self.backend.pool.evaluate(call.deadline, look).await?)
+        })
     }
 
     /// Deletes a store with all its content. Does nothing if there is none.
-    pub async fn delete_store(self, call: Call, ulid: StoreUlid) -> Result<(), OpenfgaError> {
-        let deleted = match self.find_store(ulid, call.deadline).await {
-            Ok(_) => self.0.delete_store(call, &StoreRef::Ulid(ulid)).await.map(drop).map_err(OpenfgaError::from),
-            Err(problem) => Err(problem),
-        };
-        match deleted {
-            Err(OpenfgaError::StoreNotFound) => Ok(()),
-            deleted => deleted,
-        }
+    pub fn delete_store(&self, call: Call, ulid: StoreUlid) -> BoxFuture<'_, Result<(), OpenfgaError>> {
+        Box::pin(async move {
+            let deleted = match self.find_store(ulid, call.deadline).await {
+                Ok(_) => {
+                    self.stores.delete_store(call, &StoreRef::Ulid(ulid)).await.map(drop).map_err(OpenfgaError::from)
+                }
+                Err(problem) => Err(problem),
+            };
+            match deleted {
+                Err(OpenfgaError::StoreNotFound) => Ok(()),
+                deleted => deleted,
+            }
+        })
     }
 }

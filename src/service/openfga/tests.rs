@@ -12,7 +12,7 @@ use quorate_raft::{CommandBody, FeatureLevel};
 
 use super::*;
 use crate::testing::{TestNode, call};
-use crate::{Call, WriteTuples};
+use crate::{Call, Services, WriteTuples};
 
 const MODEL: &str = "model
   schema 1.1
@@ -65,14 +65,14 @@ impl World {
     async fn new(model: &str) -> Self {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::LANGUAGES);
-        let store = services.openfga().create_store(call(), "Acme & Co".to_owned(), None).await.unwrap();
+        let store = services.openfga.create_store(call(), "Acme & Co".to_owned(), None).await.unwrap();
         let call = Call { store: store.id, language: Language::Openfga, ..call() };
-        let model = services.openfga().write_model(call, model.to_owned(), None).await.unwrap().model;
+        let model = services.openfga.write_model(call, model.to_owned(), None).await.unwrap().model;
         Self { node, services, call, model }
     }
 
-    fn fga(&self) -> Openfga<'_> {
-        self.services.openfga()
+    fn fga(&self) -> &OpenfgaService {
+        &self.services.openfga
     }
 
     async fn change(&self, deletes: &[&str], writes: &[&str], ignores: bool) -> Result<(), OpenfgaError> {
@@ -395,7 +395,7 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
     assert_eq!(told(&since().await.unwrap()), Vec::<String>::new());
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: tuple("doc:9#viewer@user:z") };
     let write = WriteTuples { updates: vec![update], metadata_json: "{\"by\":1}".into(), ..WriteTuples::default() };
-    world.services.write_tuples(world.call, write).await.unwrap();
+    world.services.tuples.write_tuples(world.call, write).await.unwrap();
     let page = since().await.unwrap();
     assert_eq!((told(&page), start), (vec!["+doc:9#viewer@user:z".to_owned()], Some(page.items[0].at)));
     world.change(&["doc:9#viewer@user:z"], &[], false).await.unwrap();
@@ -460,7 +460,7 @@ async fn a_tuple_keeps_the_time_of_its_write() {
     world.fga().write(world.call, dated(times)).await.unwrap();
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: tuple("doc:1#viewer@user:d") };
     let write = WriteTuples { updates: vec![update], metadata_json: "{\"by\":1}".into(), ..WriteTuples::default() };
-    world.services.write_tuples(world.call, write).await.unwrap();
+    world.services.tuples.write_tuples(world.call, write).await.unwrap();
     let read = async || {
         let read = Read { consistency: CONSISTENCY, filter: TupleFilter::default(), cursor: String::new(), most: 9 };
         world.fga().read(world.call, read).await.unwrap().items.into_iter().map(|(_, at)| at.0).collect::<Vec<_>>()
@@ -482,12 +482,12 @@ async fn a_write_through_another_api_has_its_time_and_may_be_repeated() {
     let before = world.node.applied();
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: tuple("doc:1#viewer@user:a") };
     let write = WriteTuples { updates: vec![update], key: IdempotencyKey::new("k").ok(), ..WriteTuples::default() };
-    let written = world.services.write_tuples(world.call, write.clone()).await.unwrap();
-    let changes = world.services.changes().unwrap().changes(world.call.store, before, 1).unwrap();
+    let written = world.services.tuples.write_tuples(world.call, write.clone()).await.unwrap();
+    let changes = world.services.backend.changes().unwrap().changes(world.call.store, before, 1).unwrap();
     assert!(changes.records[0].1.written_at().is_some(), "{:?}", changes.records[0]);
     // At another time.
     tokio::time::sleep(Duration::from_millis(2)).await;
-    let repeated = world.services.write_tuples(world.call, write).await.unwrap();
+    let repeated = world.services.tuples.write_tuples(world.call, write).await.unwrap();
     assert_eq!((written.replayed, repeated.replayed), (false, true));
 }
 
@@ -529,7 +529,7 @@ async fn stores_and_assertions_are_kept_apart() {
     let plain = list(Some("plain"), None, 9).await.unwrap().items;
     assert_eq!(list(Some("plain"), Some(plain[0].ulid), 9).await.unwrap().items, plain[1..]);
     assert_eq!(fga.find_store(StoreUlid::DEFAULT, call().deadline).await, Err(OpenfgaError::StoreNotFound));
-    let spicedb = world.services.write_schema(world.call, "definition user {}".to_owned()).await;
+    let spicedb = world.services.schemas.write_schema(world.call, "definition user {}".to_owned()).await;
     spicedb.expect_err("a store has one language");
 
     let asked = |text| vec![CheckQuery { key: key(text), contextual: Vec::new(), context: CaveatContext::new() }];

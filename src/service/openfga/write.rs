@@ -4,6 +4,7 @@
 //! when a later one came in between; then the write is judged again.
 
 use foldhash::{HashSet, HashSetExt as _};
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{
@@ -11,9 +12,9 @@ use quorate_core::model::{
 };
 use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
 
-use super::error::{FAILED, shown};
-use super::{Openfga, OpenfgaError, validation};
-use crate::idempotency::{Precheck, keyed};
+use super::error::shown;
+use super::{OpenfgaError, OpenfgaService, validation};
+use crate::backend::{Precheck, keyed};
 use crate::request_digest::RepeatableWrite;
 use crate::tuples::validation::owned;
 use crate::{Call, WriteReceipt};
@@ -43,66 +44,73 @@ pub struct Write {
     pub key: Option<IdempotencyKey>,
 }
 
-impl Openfga<'_> {
+impl OpenfgaService {
     /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that judged
     /// them, unless the write took effect before.
-    pub async fn write(self, call: Call, mut write: Write) -> Result<(WriteReceipt, Option<ModelUlid>), OpenfgaError> {
-        write.writes.iter_mut().for_each(in_one_form);
-        let request = keyed(write.key.clone(), asked(&write).write());
-        // Below that level, nothing keeps them.
-        let times = Some(&write.times).filter(|times| !times.is_empty());
-        let times = times.filter(|_| self.0.views().is_ok_and(|views| views.level() >= FeatureLevel::WRITE_TIMES));
-        let mut requirement = Requirement::MinimizeLatency;
-        for _ in 0..ATTEMPTS {
-            let judged = self.judge(call, requirement, &write).await;
-            let (judgement, model, problem) = match judged {
-                Ok((model, latest)) => (Precheck::InOrder(latest), Some(model), None),
-                // It may repeat a write that was valid.
-                Err(problem) => {
-                    let refused = Error::new(ErrorCode::InvalidArgument, problem.to_string());
-                    (Precheck::Refused(refused), None, Some(problem))
-                }
-            };
-            let change = |latest| {
-                let Write { deletes, writes, ignore_missing, ignore_existing, .. } = write.clone();
-                let write = OpenfgaWrite {
-                    store: call.store,
-                    latest,
-                    deletes,
-                    ignores_missing: ignore_missing,
-                    writes,
-                    ignores_existing: ignore_existing,
-                    request: request.clone(),
+    pub fn write(
+        &self,
+        call: Call,
+        mut write: Write,
+    ) -> BoxFuture<'_, Result<(WriteReceipt, Option<ModelUlid>), OpenfgaError>> {
+        Box::pin(async move {
+            write.writes.iter_mut().for_each(in_one_form);
+            let request = keyed(write.key.clone(), asked(&write).write());
+            // Below that level, nothing keeps them.
+            let times = Some(&write.times).filter(|times| !times.is_empty());
+            let times =
+                times.filter(|_| self.backend.views().is_ok_and(|views| views.level() >= FeatureLevel::WRITE_TIMES));
+            let mut requirement = Requirement::MinimizeLatency;
+            for _ in 0..ATTEMPTS {
+                let judged = self.judge(call, requirement, &write).await;
+                let (judgement, model, problem) = match judged {
+                    Ok((model, latest)) => (Precheck::InOrder(latest), Some(model), None),
+                    // It may repeat a write that was valid.
+                    Err(problem) => {
+                        let refused = Error::new(ErrorCode::InvalidArgument, problem.to_string());
+                        (Precheck::Refused(refused), None, Some(problem))
+                    }
                 };
-                match times.cloned() {
-                    Some(times) => OpenfgaChange::WriteDated { write, times },
-                    None => OpenfgaChange::WriteTuples(write),
+                let change = |latest| {
+                    let Write { deletes, writes, ignore_missing, ignore_existing, .. } = write.clone();
+                    let write = OpenfgaWrite {
+                        store: call.store,
+                        latest,
+                        deletes,
+                        ignores_missing: ignore_missing,
+                        writes,
+                        ignores_existing: ignore_existing,
+                        request: request.clone(),
+                    };
+                    match times.cloned() {
+                        Some(times) => OpenfgaChange::WriteDated { write, times },
+                        None => OpenfgaChange::WriteTuples(write),
+                    }
+                };
+                let settled = match (self.backend.settle(call, request.as_ref(), judgement, change).await, problem) {
+                    (Ok(settled), _) => settled,
+                    (Err(_), Some(problem)) => return Err(problem),
+                    (Err(error), None) => return Err(error.into()),
+                };
+                match settled.outcome {
+                    Ok(()) => {
+                        let written = self.backend.written(call.store, settled.revision, settled.repeated)?;
+                        return Ok((written, model.filter(|_| !settled.repeated)));
+                    }
+                    Err(OpenfgaRefusal::Outdated { current }) => {
+                        requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
+                    }
+                    Err(refusal) => return Err(refused(&refusal)),
                 }
-            };
-            let settled = match (self.0.settle(call, request.as_ref(), judgement, change).await, problem) {
-                (Ok(settled), _) => settled,
-                (Err(_), Some(problem)) => return Err(problem),
-                (Err(error), None) => return Err(error.into()),
-            };
-            match settled.outcome {
-                Ok(()) => {
-                    let written = self.0.written(call.store, settled.revision, settled.repeated)?;
-                    return Ok((written, model.filter(|_| !settled.repeated)));
-                }
-                Err(OpenfgaRefusal::Outdated { current }) => {
-                    requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
-                }
-                Err(refusal) => return Err(refused(&refusal)),
             }
-        }
-        const MESSAGE: &str = "nothing was written: the model kept changing; try again";
-        Err(OpenfgaError::Conflict(MESSAGE.to_owned()))
+            const MESSAGE: &str = "nothing was written: the model kept changing; try again";
+            Err(OpenfgaError::Conflict(MESSAGE.to_owned()))
+        })
     }
 
     /// The model that judges, and the revision of the latest one if the judgement depends on that. Faults are reported in
     /// OpenFGA's order.
     async fn judge(
-        self,
+        &self,
         call: Call,
         requirement: Requirement,
         write: &Write,

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};
 use quorate_core::engine::{self, Budget, CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error, ErrorCode};
 
-use super::super::check::EvaluationContext;
-use super::super::read_context::{ReadContext, SchemaChoice};
-use super::super::schema_cache::ReadySchema;
-use super::super::tuples::validation::check_count;
-use super::super::{Call, Consistency, ItemAnswer, Services};
-use super::{DecisionChange, Difference, OtherSchema};
+use super::{DecisionChange, Difference, OtherSchema, ShadowService};
+use crate::backend::{ReadContext, SchemaChoice};
+use crate::evaluation::EvaluationContext;
+use crate::schema_cache::ReadySchema;
+use crate::tuples::validation::check_count;
+use crate::{Call, Consistency, ItemAnswer};
 
 /// Checks that are answered at once.
 const AT_ONCE: usize = 256;
@@ -31,34 +32,36 @@ pub struct Comparison {
     pub zookie: Zookie,
 }
 
-impl Services {
+impl ShadowService {
     /// Answers `items` by the active schema, and by `other`.
-    pub async fn compare_checks(
-        &self,
+    pub fn compare_checks<'a>(
+        &'a self,
         call: Call,
-        consistency: &Consistency,
+        consistency: &'a Consistency,
         other: OtherSchema,
         items: Vec<CheckItem>,
-    ) -> Result<Comparison, Error> {
-        check_count(items.len())?;
-        let (name, other) = self.other_schema(call, other).await?;
-        let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
-        let scope = AnswerTypes::Types(types.into_iter().collect());
-        let read_context = self.read_context_of_question(call, consistency.into(), scope).await?;
-        let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: read_context.zookie };
-        for (number, items) in items.chunks(AT_ONCE).enumerate() {
-            let read_context = read_context.clone();
-            let other = other.clone();
-            let items = items.to_vec();
-            let explained = EXPLAINED.saturating_sub(compared.differences.len());
-            let compare =
-                move |cancel_token: &CancelToken| compare(read_context, &other, &items, explained, cancel_token);
-            let (differences, unanswered) = self.pool.evaluate(call.deadline, compare).await?;
-            let first = number * AT_ONCE;
-            compared.differences.extend(differences.into_iter().map(|(at, difference)| (first + at, difference)));
-            compared.unanswered += unanswered;
-        }
-        Ok(compared)
+    ) -> BoxFuture<'a, Result<Comparison, Error>> {
+        Box::pin(async move {
+            check_count(items.len())?;
+            let (name, other) = self.other_schema(call, other).await?;
+            let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
+            let scope = AnswerTypes::Types(types.into_iter().collect());
+            let read_context = self.backend.read_context_of_question(call, consistency.into(), scope).await?;
+            let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: read_context.zookie };
+            for (number, items) in items.chunks(AT_ONCE).enumerate() {
+                let read_context = read_context.clone();
+                let other = other.clone();
+                let items = items.to_vec();
+                let explained = EXPLAINED.saturating_sub(compared.differences.len());
+                let compare =
+                    move |cancel_token: &CancelToken| compare(read_context, &other, &items, explained, cancel_token);
+                let (differences, unanswered) = self.backend.pool.evaluate(call.deadline, compare).await?;
+                let first = number * AT_ONCE;
+                compared.differences.extend(differences.into_iter().map(|(at, difference)| (first + at, difference)));
+                compared.unanswered += unanswered;
+            }
+            Ok(compared)
+        })
     }
 }
 

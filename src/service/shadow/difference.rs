@@ -4,10 +4,10 @@ use quorate_consistency::Zookie;
 use quorate_core::engine::{Budget, CheckItem, ExplanationLimits};
 use quorate_core::model::{Decision, Error};
 
-use super::super::check::EvaluationContext;
-use super::super::read_context::ReadContext;
-use super::super::schema_cache::ReadySchema;
-use super::super::{Explained, ItemAnswer};
+use crate::backend::ReadContext;
+use crate::evaluation::EvaluationContext;
+use crate::schema_cache::ReadySchema;
+use crate::{Explained, ItemAnswer};
 
 /// Limit for one explanation among many. A larger one is cut, and marked as such.
 const ROOM: ExplanationLimits = ExplanationLimits { nodes: 200, bytes: 16 << 10 };

@@ -17,20 +17,19 @@ use std::sync::Arc;
 
 pub use compare::Comparison;
 pub use difference::{DecisionChange, Difference};
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, Error, ErrorCode, Revision, RolloutShare, limits};
 use quorate_raft::{FeatureLevel, SetShadow, ShadowDefinition, ShadowRefusal};
 pub use stats::DifferenceCount;
 use stats::ShadowStats;
-use worker::ShadowJob;
-pub(super) use worker::ShadowWorker;
+use worker::{ShadowJob, ShadowWorker};
 
-use super::idempotency::settled;
-use super::read_context::ReadContext;
-use super::schema::{read_written, unreadable_at};
-use super::schema_cache::ReadySchema;
-use super::{Call, ItemAnswer, SchemaVersionId, Services};
+use crate::backend::{Backend, ReadContext, settled};
+use crate::schema_cache::ReadySchema;
+use crate::schema_text::{read_written, unreadable_at};
+use crate::{Call, ItemAnswer, SchemaVersionId, VersionService};
 
 /// Limit for the name of a schema that is not a version.
 const NAME_CHARS: usize = 200;
@@ -80,68 +79,95 @@ pub(super) struct SampledCheck {
     item: CheckItem,
 }
 
-impl Services {
+/// Evaluates checks under another schema as well, and reports the differences.
+#[derive(Clone)]
+pub struct ShadowService {
+    backend: Arc<Backend>,
+    versions: VersionService,
+    worker: Arc<ShadowWorker>,
+}
+
+impl ShadowService {
+    pub(crate) fn new(backend: &Arc<Backend>, versions: &VersionService) -> Self {
+        Self { backend: Arc::clone(backend), versions: versions.clone(), worker: Arc::default() }
+    }
+
+    /// Ends the thread that tries checks.
+    pub(crate) fn stop(&self) {
+        self.worker.stop();
+    }
+
     /// Tries a part of the store's checks with `other`, from now on. Replaces the store's previous shadow.
-    pub async fn start_shadow(
+    pub fn start_shadow(
         &self,
         call: Call,
         other: OtherSchema,
         share: RolloutShare,
-    ) -> Result<ShadowSchema, Error> {
-        self.require_level(call.deadline, FeatureLevel::SHADOWS, "no shadow was started: that needs").await?;
-        if share == RolloutShare::NONE {
-            const NOTHING: &str = "a shadow needs a share above 0%; `quorate schema shadow stop` stops it";
-            return Err(Error::new(ErrorCode::InvalidArgument, NOTHING));
-        }
-        let (name, ready) = self.other_schema(call, other).await?;
-        let trial =
-            ShadowDefinition { name: name.clone(), language: call.language, text: ready.text.to_string(), share };
-        let set = SetShadow { store: call.store, trial: Some(trial) };
-        let set = settled::<SetShadow>(self.propose(call, set.into()).await?)?;
-        match set.outcome {
-            Ok(()) => {
-                self.written(call.store, set.revision, set.repeated)?;
-                Ok(ShadowSchema { name, share, since: set.revision })
+    ) -> BoxFuture<'_, Result<ShadowSchema, Error>> {
+        Box::pin(async move {
+            self.backend
+                .require_level(call.deadline, FeatureLevel::SHADOWS, "no shadow was started: that needs")
+                .await?;
+            if share == RolloutShare::NONE {
+                const NOTHING: &str = "a shadow needs a share above 0%; `quorate schema shadow stop` stops it";
+                return Err(Error::new(ErrorCode::InvalidArgument, NOTHING));
             }
-            Err(ShadowRefusal::TooMany { limit }) => {
-                let message = format!(
-                    "no shadow was started: the limit of {limit} in all stores together is reached; stop one first"
-                );
-                Err(Error::new(ErrorCode::ResourceExhausted, message))
+            let (name, ready) = self.other_schema(call, other).await?;
+            let trial =
+                ShadowDefinition { name: name.clone(), language: call.language, text: ready.text.to_string(), share };
+            let set = SetShadow { store: call.store, trial: Some(trial) };
+            let set = settled::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
+            match set.outcome {
+                Ok(()) => {
+                    self.backend.written(call.store, set.revision, set.repeated)?;
+                    Ok(ShadowSchema { name, share, since: set.revision })
+                }
+                Err(ShadowRefusal::TooMany { limit }) => {
+                    let message = format!(
+                        "no shadow was started: the limit of {limit} in all stores together is reached; stop one first"
+                    );
+                    Err(Error::new(ErrorCode::ResourceExhausted, message))
+                }
             }
-        }
+        })
     }
 
     /// Ends the shadow of the store, and returns it if there was one.
-    pub async fn stop_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
-        let running = self.running_shadow(call).await?;
-        if running.is_some() {
-            let set = SetShadow { store: call.store, trial: None };
-            let set = settled::<SetShadow>(self.propose(call, set.into()).await?)?;
-            self.written(call.store, set.revision, set.repeated)?;
-        }
-        Ok(running)
+    pub fn stop_shadow(&self, call: Call) -> BoxFuture<'_, Result<Option<ShadowSchema>, Error>> {
+        Box::pin(async move {
+            let running = self.running_shadow(call).await?;
+            if running.is_some() {
+                let set = SetShadow { store: call.store, trial: None };
+                let set = settled::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
+                self.backend.written(call.store, set.revision, set.repeated)?;
+            }
+            Ok(running)
+        })
     }
 
     /// The results on this node since the shadow, or the node, was started.
-    pub async fn shadow_report(&self, call: Call) -> Result<ShadowReport, Error> {
-        let Some(tried) = self.running_shadow(call).await? else { return Ok(ShadowReport::default()) };
-        let stats = self.shadows.stats_of(call.store, tried.since);
-        let found = stats.map(|stats| stats.report()).unwrap_or_default();
-        Ok(ShadowReport { tried: Some(tried), ..found })
+    pub fn shadow_report(&self, call: Call) -> BoxFuture<'_, Result<ShadowReport, Error>> {
+        Box::pin(async move {
+            let Some(tried) = self.running_shadow(call).await? else { return Ok(ShadowReport::default()) };
+            let stats = self.worker.stats_of(call.store, tried.since);
+            let found = stats.map(|stats| stats.report()).unwrap_or_default();
+            Ok(ShadowReport { tried: Some(tried), ..found })
+        })
     }
 
     /// Some of the checks that were answered differently on this node, with both explanations.
-    pub async fn shadow_differences(&self, call: Call) -> Result<Vec<Difference>, Error> {
-        let Some(tried) = self.running_shadow(call).await? else { return Ok(Vec::new()) };
-        let stats = self.shadows.stats_of(call.store, tried.since);
-        Ok(stats.map(|stats| stats.examples()).unwrap_or_default())
+    pub fn shadow_differences(&self, call: Call) -> BoxFuture<'_, Result<Vec<Difference>, Error>> {
+        Box::pin(async move {
+            let Some(tried) = self.running_shadow(call).await? else { return Ok(Vec::new()) };
+            let stats = self.worker.stats_of(call.store, tried.since);
+            Ok(stats.map(|stats| stats.examples()).unwrap_or_default())
+        })
     }
 
     /// The running shadow, once everything acknowledged before is applied here.
     async fn running_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
-        self.read_context(call, Requirement::FullyConsistent).await?;
-        let running = self.views()?.shadow(call.store);
+        self.backend.read_context(call, Requirement::FullyConsistent).await?;
+        let running = self.backend.views()?.shadow(call.store);
         Ok(running.map(|shadow| ShadowSchema {
             name: shadow.trial.name.clone(),
             share: shadow.trial.share,
@@ -152,14 +178,14 @@ impl Services {
     /// Prepares a schema for use, and returns it with its name.
     async fn other_schema(&self, call: Call, other: OtherSchema) -> Result<(String, Arc<ReadySchema>), Error> {
         let (name, text) = match other {
-            OtherSchema::Version(id) => (id.to_string(), self.read_schema_version(call, id).await?),
+            OtherSchema::Version(id) => (id.to_string(), self.versions.read_schema_version(call, id).await?),
             OtherSchema::Text { name, text } => (name.chars().take(NAME_CHARS).collect(), text.into()),
         };
         if text.len() > limits::SCHEMA_BYTES {
             let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
-        let level = self.views()?.level();
+        let level = self.backend.views()?.level();
         let read = move || {
             let schema = read_written(call.language, &text)?;
             match unreadable_at(level, &schema) {
@@ -167,14 +193,14 @@ impl Services {
                 None => Ok(Arc::new(ReadySchema::new(None, Arc::clone(&text), schema))),
             }
         };
-        Ok((name, self.pool.run(call.deadline, read).await?))
+        Ok((name, self.backend.pool.run(call.deadline, read).await?))
     }
 
     /// Picks a check that is about to be answered, if it is to be tried. Without a shadow, costs one read of memory.
     pub(super) fn pick(&self, read_context: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
-        let views = self.views().ok()?;
+        let views = self.backend.views().ok()?;
         let shadow = views.shadow(read_context.store)?;
-        let stats = self.shadows.stats(read_context.store, &shadow, views);
+        let stats = self.worker.stats(read_context.store, &shadow, views);
         stats.takes_next().then(|| SampledCheck { stats, read_context: read_context.clone(), item: item.clone() })
     }
 
@@ -192,9 +218,9 @@ impl Services {
         items: &[CheckItem],
         answers: &[Result<ItemAnswer, Error>],
     ) {
-        let Ok(views) = self.views() else { return };
+        let Ok(views) = self.backend.views() else { return };
         let Some(shadow) = views.shadow(read_context.store) else { return };
-        let stats = self.shadows.stats(read_context.store, &shadow, views);
+        let stats = self.worker.stats(read_context.store, &shadow, views);
         let answered = items.iter().zip(answers);
         let answered = answered.filter_map(|(item, answer)| Some((item, &answer.as_ref().ok()?.decision)));
         let picked = answered.filter(|_| stats.takes_next());
@@ -206,8 +232,8 @@ impl Services {
 
     fn try_beside(&self, parcel: ShadowJob) {
         // If the network threads are late, the node has too much to do already.
-        if self.pool.has_time() {
-            self.shadows.take(parcel);
+        if self.backend.pool.has_time() {
+            self.worker.take(parcel);
         } else {
             parcel.drop_all();
         }

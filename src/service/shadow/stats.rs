@@ -12,9 +12,9 @@ use quorate_core::schema;
 use quorate_raft::Shadow;
 use quorate_runtime::telemetry::{METRICS, ShadowLabels};
 
-use super::super::read_context::ReadContext;
-use super::super::schema_cache::ReadySchema;
 use super::{DecisionChange, Difference, ShadowReport};
+use crate::backend::ReadContext;
+use crate::schema_cache::ReadySchema;
 
 /// Limit of separate counts. Names come from schemas, so there are hardly ever as many.
 const GROUPS: usize = 1_000;

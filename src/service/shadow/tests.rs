@@ -10,7 +10,7 @@ use quorate_raft::Shadow;
 use super::stats::ShadowStats;
 use super::*;
 use crate::testing::{SCHEMA, TestNode, call, key, update};
-use crate::{Consistency, Explain, WriteTuples};
+use crate::{Consistency, Explain, Services, WriteTuples};
 
 /// [`SCHEMA`] with two mistakes: viewers cannot view, but can edit.
 const MISTAKEN: &str = "
@@ -35,10 +35,10 @@ fn mistaken() -> OtherSchema {
 async fn started() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::SHADOWS);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let updates = ["document:a#viewer@user:tom", "document:a#owner@user:amy"].map(|it| update(UpdateKind::Touch, it));
     let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
-    services.write_tuples(call(), write).await.expect("valid");
+    services.tuples.write_tuples(call(), write).await.expect("valid");
     (node, services)
 }
 
@@ -49,7 +49,7 @@ async fn found(services: &Services, asked: &[&str], least: u64, with_difference:
         for text in asked {
             assert_eq!(decide(services, text).await, Decision::Allowed, "no answer depends on it");
         }
-        let report = services.shadow_report(call()).await.expect("it answers");
+        let report = services.shadows.shadow_report(call()).await.expect("it answers");
         if report.compared >= least && (!with_difference || !report.differences.is_empty()) {
             return report;
         }
@@ -58,7 +58,7 @@ async fn found(services: &Services, asked: &[&str], least: u64, with_difference:
 }
 
 async fn decide(services: &Services, text: &str) -> Decision {
-    let answer = services.check(call(), &Consistency::FullyConsistent, item(text), Explain::No).await;
+    let answer = services.checks.check(call(), &Consistency::FullyConsistent, item(text), Explain::No).await;
     answer.expect("it answers").answer.decision
 }
 
@@ -70,15 +70,15 @@ fn kinds(report: &ShadowReport) -> Vec<(String, DecisionChange)> {
 #[tokio::test]
 async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
     let (_, services) = started().await;
-    assert_eq!(services.shadow_report(call()).await, Ok(ShadowReport::default()));
-    let tried = services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    assert_eq!(services.shadows.shadow_report(call()).await, Ok(ShadowReport::default()));
+    let tried = services.shadows.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
     let tom = "document:a#view@user:tom";
     let amy = "document:a#view@user:amy";
     let report = found(&services, &[tom, amy], 6, true).await;
     assert_eq!(report.tried.as_ref(), Some(&tried));
     assert_eq!(kinds(&report), [("document#view".to_owned(), DecisionChange::Deny)]);
     assert!(report.differences[0].checks < report.compared, "only what `tom` may");
-    let differences = services.shadow_differences(call()).await.expect("it answers");
+    let differences = services.shadows.shadow_differences(call()).await.expect("it answers");
     let [difference] = &differences[..] else { panic!("the same check once: {differences:?}") };
     assert_eq!((&difference.item, difference.would), (&item(tom), DecisionChange::Deny));
     let now = difference.answered.as_ref().expect("an answer");
@@ -87,23 +87,23 @@ async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
     let rests_on = |answer: &ItemAnswer| answer.explained.as_ref().map(|it| !it.explanation.root.steps.is_empty());
     assert_eq!(rests_on(now), Some(true), "the relationship that it rests on");
 
-    assert_eq!(services.stop_shadow(call()).await, Ok(Some(tried)));
-    assert_eq!(services.stop_shadow(call()).await, Ok(None));
+    assert_eq!(services.shadows.stop_shadow(call()).await, Ok(Some(tried)));
+    assert_eq!(services.shadows.stop_shadow(call()).await, Ok(None));
     decide(&services, tom).await;
-    assert_eq!(services.shadow_report(call()).await, Ok(ShadowReport::default()));
+    assert_eq!(services.shadows.shadow_report(call()).await, Ok(ShadowReport::default()));
 }
 
 #[tokio::test]
 async fn each_check_of_a_bulk_is_tried_and_what_has_no_answer_is_not() {
     let (_, services) = started().await;
-    services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    services.shadows.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
     let asked = ["document:a#view@user:tom", "document:a#absent@user:tom", "document:b#view@user:tom"];
     let items = asked.map(item).to_vec();
     loop {
-        let bulk = services.check_bulk(call(), &Consistency::FullyConsistent, items.clone(), Explain::No).await;
+        let bulk = services.checks.check_bulk(call(), &Consistency::FullyConsistent, items.clone(), Explain::No).await;
         assert_eq!(bulk.expect("it answers").answers.iter().filter(|answer| answer.is_ok()).count(), 2);
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let report = services.shadow_report(call()).await.expect("it answers");
+        let report = services.shadows.shadow_report(call()).await.expect("it answers");
         if report.compared >= 2 {
             assert_eq!(kinds(&report), [("document#view".to_owned(), DecisionChange::Deny)]);
             return;
@@ -114,12 +114,12 @@ async fn each_check_of_a_bulk_is_tried_and_what_has_no_answer_is_not() {
 #[tokio::test]
 async fn another_shadow_begins_anew_and_a_version_can_be_one() {
     let (_, services) = started().await;
-    services.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
+    services.shadows.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
     let asked = ["document:a#view@user:tom"];
     found(&services, &asked, 1, true).await;
-    let versions = services.schema_versions(call(), None, 0).await.expect("there").versions;
+    let versions = services.versions.schema_versions(call(), None, 0).await.expect("there").versions;
     let current = OtherSchema::Version(versions[0].id);
-    let tried = services.start_shadow(call(), current, RolloutShare::WHOLE).await.expect("it is in force");
+    let tried = services.shadows.start_shadow(call(), current, RolloutShare::WHOLE).await.expect("it is in force");
     assert_eq!(tried.name, versions[0].id.to_string());
     let report = found(&services, &asked, 1, false).await;
     assert_eq!((report.tried.as_ref(), kinds(&report)), (Some(&tried), vec![]));
@@ -128,7 +128,7 @@ async fn another_shadow_begins_anew_and_a_version_can_be_one() {
 #[tokio::test]
 async fn what_cannot_be_tried_is_refused_with_the_reason() {
     let (node, services) = TestNode::start();
-    let start = |other, share| services.start_shadow(call(), other, share);
+    let start = |other, share| services.shadows.start_shadow(call(), other, share);
     let early = start(mistaken(), RolloutShare::WHOLE).await.expect_err("not all could apply it");
     assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 5"), "{early:?}");
     node.raise(FeatureLevel::SHADOWS);
@@ -148,14 +148,14 @@ async fn checks_of_a_file_are_compared_at_one_revision() {
         "document:a#absent@user:tom",
     ];
     let items = asked.map(item).to_vec();
-    let compared = services.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), items).await;
+    let compared = services.shadows.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), items).await;
     let compared = compared.expect("it answers");
     let found: Vec<_> = compared.differences.iter().map(|(at, difference)| (*at, difference.would)).collect();
     assert_eq!(found, [(0, DecisionChange::Deny), (2, DecisionChange::Allow)], "`edit` is new");
     assert_eq!((compared.unanswered, compared.name.as_str()), (1, "next.zed"));
     assert!(compared.differences.iter().all(|(_, difference)| difference.zookie == compared.zookie));
     let many = vec![item(asked[0]); limits::CHECKS_PER_BULK + 1];
-    let refused = services.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), many).await;
+    let refused = services.shadows.compare_checks(call(), &Consistency::FullyConsistent, mistaken(), many).await;
     assert_eq!(refused.expect_err("too many").code, ErrorCode::TooManyChecks);
 }
 

@@ -21,12 +21,12 @@ use quorate_raft::Shadow;
 use quorate_runtime::log_warn;
 use quorate_storage::store::StorageTier;
 
-use super::super::check::EvaluationContext;
-use super::super::evaluation_pool::STACK_BYTES;
-use super::super::read_context::ReadContext;
-use super::super::schema_cache::ReadySchema;
 use super::stats::ShadowStats;
 use super::{DecisionChange, Difference};
+use crate::backend::ReadContext;
+use crate::evaluation::EvaluationContext;
+use crate::evaluation_pool::STACK_BYTES;
+use crate::schema_cache::ReadySchema;
 
 /// Limit of waiting checks: as many as one request can bring.
 const WAITING: usize = limits::CHECKS_PER_BULK;

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::{HashSet, HashSetExt as _};
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Revision, Tuple, TupleKey, limits};
 use quorate_raft::{ChangeRefusal, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport};
 use quorate_runtime::telemetry::METRICS;
 
 use super::row_log::EntryRows;
-use super::{RowChange, RowUpdate, SourceCounts, SourceLeaseToken, not_owned, unexpected, unknown};
-use crate::idempotency::settled;
-use crate::read_context::ReadContext;
+use super::{RowChange, RowUpdate, SourceCounts, SourceLeaseToken, SourceService, not_owned, unexpected, unknown};
+use crate::Call;
+use crate::backend::{ReadContext, settled};
 use crate::schema_cache::ReadySchema;
-use crate::{Call, Services};
 
 /// How often rows are judged at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -48,25 +48,27 @@ pub enum IngestResult {
     ReconcileDue(BTreeSet<ReconcileReason>),
 }
 
-impl Services {
+impl SourceService {
     /// Stores rows with the relationships that they give, once, however often they are sent. Whether the schema accepts
     /// them is determined here.
-    pub async fn ingest(&self, call: Call, ingest: Ingest) -> Result<IngestResult, Error> {
-        let sent = ingest.changes.len() as u64;
-        let ingested = self.take_rows(call, ingest).await?;
-        METRICS.sources.count(match &ingested {
-            IngestResult::Stored { repeated: false, outdated, .. } => {
-                METRICS.sources.rows.inc_by(sent - outdated);
-                METRICS.sources.outdated.inc_by(*outdated);
-                "stored"
-            }
-            IngestResult::Stored { .. } => "repeated",
-            IngestResult::Elsewhere(_) => "elsewhere",
-            IngestResult::Lost(_) => "lost",
-            IngestResult::Full { .. } => "full",
-            IngestResult::ReconcileDue(_) => "unreconciled",
-        });
-        Ok(ingested)
+    pub fn ingest(&self, call: Call, ingest: Ingest) -> BoxFuture<'_, Result<IngestResult, Error>> {
+        Box::pin(async move {
+            let sent = ingest.changes.len() as u64;
+            let ingested = self.take_rows(call, ingest).await?;
+            METRICS.sources.count(match &ingested {
+                IngestResult::Stored { repeated: false, outdated, .. } => {
+                    METRICS.sources.rows.inc_by(sent - outdated);
+                    METRICS.sources.outdated.inc_by(*outdated);
+                    "stored"
+                }
+                IngestResult::Stored { .. } => "repeated",
+                IngestResult::Elsewhere(_) => "elsewhere",
+                IngestResult::Lost(_) => "lost",
+                IngestResult::Full { .. } => "full",
+                IngestResult::ReconcileDue(_) => "unreconciled",
+            });
+            Ok(ingested)
+        })
     }
 
     /// Does the same as `ingest`, without counting it in the metrics.
@@ -78,7 +80,7 @@ impl Services {
         let mut requirement = Requirement::MinimizeLatency;
         for _ in 0..ATTEMPTS {
             (ingest.changes, ingest.schema_revision) = self.judge_rows(call, requirement, ingest.changes).await?;
-            let done = settled::<Ingest>(self.propose(call, ingest.clone().into()).await?)?;
+            let done = settled::<Ingest>(self.backend.propose(call, ingest.clone().into()).await?)?;
             match &done.outcome {
                 Err(ChangeRefusal::SchemaChanged { current }) => {
                     requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
@@ -111,7 +113,7 @@ impl Services {
         if !changes.iter().any(brings) {
             return Ok((changes, None));
         }
-        let read_context = self.read_context(call, requirement).await?;
+        let read_context = self.backend.read_context(call, requirement).await?;
         let judge = move || {
             let judges = ActiveSchemas::of(&read_context)?;
             let judged = |mut change: RowChange| {
@@ -120,7 +122,7 @@ impl Services {
             };
             Ok((changes.into_iter().map(judged).collect(), judges.revision))
         };
-        self.pool.run(call.deadline, judge).await
+        self.backend.pool.run(call.deadline, judge).await
     }
 
     async fn stored(
@@ -130,7 +132,7 @@ impl Services {
         done: &ProposalResult<Ingest>,
         report: &SourceReport,
     ) -> Result<IngestResult, Error> {
-        let zookie = self.written(call.store, done.revision, done.repeated)?.zookie;
+        let zookie = self.backend.written(call.store, done.revision, done.repeated)?.zookie;
         let counts = self.tend(call, ingest, report).await.unwrap_or(report.counts);
         Ok(IngestResult::Stored { zookie, repeated: false, outdated: report.outdated, counts })
     }
@@ -155,7 +157,7 @@ impl Services {
             SourceRefusal::Elsewhere { position, stored_at } if *position == ingest.to => {
                 let at_least = Requirement::AtLeastAsFresh(*stored_at);
                 let counts = self.find_source(call, at_least, &ingest.source).await?.counts;
-                let zookie = self.written(call.store, *stored_at, true)?.zookie;
+                let zookie = self.backend.written(call.store, *stored_at, true)?.zookie;
                 Ok(IngestResult::Stored { zookie, repeated: true, outdated: 0, counts })
             }
             SourceRefusal::Elsewhere { position, .. } => Ok(IngestResult::Elsewhere(position.clone())),

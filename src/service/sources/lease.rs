@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, SourceName, TypeRelation, limits};
 use quorate_raft::{OpenSource, Phase, ReconcileReason, SourceChange, SourceCounts, SourceRefusal, SourceState};
 
-use super::{SourceLeaseToken, not_owned, unexpected};
-use crate::{Call, Services};
+use super::{SourceLeaseToken, SourceService, not_owned, unexpected};
+use crate::Call;
 
 /// How often a connector competes with others for a source in one call.
 const ATTEMPTS: usize = 5;
@@ -74,98 +75,108 @@ fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
 }
 
-impl Services {
+impl SourceService {
     /// Adds a source, or changes which relations it owns.
-    pub async fn register_source(
+    pub fn register_source(
         &self,
         call: Call,
         source: SourceName,
         relations: BTreeSet<TypeRelation>,
-    ) -> Result<SourceRegistration, Error> {
-        self.require_sources(call).await?;
-        let most = limits::RELATIONS_PER_SOURCE;
-        if !(1..=most).contains(&relations.len()) {
-            return Err(invalid(format!("a source owns 1 to {most} relations, not {}", relations.len())));
-        }
-        let (outcome, done) = self.change_source(call, &source, SourceChange::Register { relations }).await?;
-        match outcome {
-            Ok(report) => {
-                self.changed(call.store, &done)?;
-                Ok(SourceRegistration { created: report.finished, changed: report.strays > 0 })
+    ) -> BoxFuture<'_, Result<SourceRegistration, Error>> {
+        Box::pin(async move {
+            self.require_sources(call).await?;
+            let most = limits::RELATIONS_PER_SOURCE;
+            if !(1..=most).contains(&relations.len()) {
+                return Err(invalid(format!("a source owns 1 to {most} relations, not {}", relations.len())));
             }
-            Err(SourceRefusal::OwnedBy { relation, source: owner }) => {
-                let message = format!(
-                    "nothing was changed: {relation} belongs to the source {owner}; only one source can own a relation"
-                );
-                Err(Error::new(ErrorCode::RelationOwned, message).with("source", owner).with("relation", relation))
-            }
-            Err(SourceRefusal::TooMany { limit }) => {
-                let message = format!("nothing was changed: the limit of {limit} sources is reached; remove one first");
-                Err(Error::new(ErrorCode::ResourceExhausted, message).with_effect(Effect::None))
-            }
-            Err(SourceRefusal::Lost(_)) => Err(being_removed(&source)),
-            Err(refusal) => Err(unexpected(&source, &refusal)),
-        }
-    }
-
-    /// Makes a connector the holder of a source, unless another one holds it and was heard lately.
-    pub async fn open_source(&self, call: Call, request: OpenRequest) -> Result<OpenResult, Error> {
-        check(&request)?;
-        let OpenRequest { source, holder, mapping, lineage, relations, hold_ms, take_over } = request;
-        let hold_ms = if hold_ms == 0 { DEFAULT_LEASE.as_millis() as u64 } else { hold_ms };
-        for _ in 0..ATTEMPTS {
-            let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-            if state.removing.is_some() {
-                return Err(being_removed(&source));
-            }
-            let left = state.lapses_at.0.saturating_sub(self.views()?.now().0);
-            if left > 0 && state.session.holder != holder && !take_over {
-                return Ok(OpenResult::HeldBy { holder: state.session.holder, lapses_in: Duration::from_millis(left) });
-            }
-            let open = OpenSource {
-                replaces: state.session.epoch,
-                holder: holder.clone(),
-                hold_ms,
-                mapping: mapping.clone(),
-                lineage: lineage.clone(),
-                cluster: self.lineage()?,
-                relations: relations.clone(),
-            };
-            let (outcome, done) = self.change_source(call, &source, SourceChange::Open(open)).await?;
+            let (outcome, done) = self.change_source(call, &source, SourceChange::Register { relations }).await?;
             match outcome {
                 Ok(report) => {
                     self.changed(call.store, &done)?;
-                    let opened = Requirement::AtLeastAsFresh(done.revision);
-                    let SourceState { session, position, phase, reasons, counts, .. } =
-                        self.find_source(call, opened, &source).await?;
-                    if session.epoch == report.epoch {
-                        return Ok(OpenResult::Yes { epoch: session.epoch, position, phase, reasons, counts });
-                    }
+                    Ok(SourceRegistration { created: report.finished, changed: report.strays > 0 })
                 }
-                // Another connector was quicker.
-                Err(SourceRefusal::Lost(_)) => {}
-                Err(SourceRefusal::NotOwned { relation }) => return Err(not_owned(&source, &relation)),
-                Err(refusal) => return Err(unexpected(&source, &refusal)),
+                Err(SourceRefusal::OwnedBy { relation, source: owner }) => {
+                    let message = format!(
+                        "nothing was changed: {relation} belongs to the source {owner}; only one source can own a relation"
+                    );
+                    Err(Error::new(ErrorCode::RelationOwned, message).with("source", owner).with("relation", relation))
+                }
+                Err(SourceRefusal::TooMany { limit }) => {
+                    let message =
+                        format!("nothing was changed: the limit of {limit} sources is reached; remove one first");
+                    Err(Error::new(ErrorCode::ResourceExhausted, message))
+                }
+                Err(SourceRefusal::Lost(_)) => Err(being_removed(&source)),
+                Err(refusal) => Err(unexpected(&source, &refusal)),
             }
-        }
-        let message = format!("several connectors open the source {source} at the same time; run one");
-        Err(Error::new(ErrorCode::Conflict, message))
+        })
+    }
+
+    /// Makes a connector the holder of a source, unless another one holds it and was heard lately.
+    pub fn open_source(&self, call: Call, request: OpenRequest) -> BoxFuture<'_, Result<OpenResult, Error>> {
+        Box::pin(async move {
+            check(&request)?;
+            let OpenRequest { source, holder, mapping, lineage, relations, hold_ms, take_over } = request;
+            let hold_ms = if hold_ms == 0 { DEFAULT_LEASE.as_millis() as u64 } else { hold_ms };
+            for _ in 0..ATTEMPTS {
+                let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+                if state.removing.is_some() {
+                    return Err(being_removed(&source));
+                }
+                let left = state.lapses_at.0.saturating_sub(self.backend.views()?.now().0);
+                if left > 0 && state.session.holder != holder && !take_over {
+                    return Ok(OpenResult::HeldBy {
+                        holder: state.session.holder,
+                        lapses_in: Duration::from_millis(left),
+                    });
+                }
+                let open = OpenSource {
+                    replaces: state.session.epoch,
+                    holder: holder.clone(),
+                    hold_ms,
+                    mapping: mapping.clone(),
+                    lineage: lineage.clone(),
+                    cluster: self.backend.lineage()?,
+                    relations: relations.clone(),
+                };
+                let (outcome, done) = self.change_source(call, &source, SourceChange::Open(open)).await?;
+                match outcome {
+                    Ok(report) => {
+                        self.changed(call.store, &done)?;
+                        let opened = Requirement::AtLeastAsFresh(done.revision);
+                        let SourceState { session, position, phase, reasons, counts, .. } =
+                            self.find_source(call, opened, &source).await?;
+                        if session.epoch == report.epoch {
+                            return Ok(OpenResult::Yes { epoch: session.epoch, position, phase, reasons, counts });
+                        }
+                    }
+                    // Another connector was quicker.
+                    Err(SourceRefusal::Lost(_)) => {}
+                    Err(SourceRefusal::NotOwned { relation }) => return Err(not_owned(&source, &relation)),
+                    Err(refusal) => return Err(unexpected(&source, &refusal)),
+                }
+            }
+            let message = format!("several connectors open the source {source} at the same time; run one");
+            Err(Error::new(ErrorCode::Conflict, message))
+        })
     }
 
     /// Lets another connector open a source at once; `false` if somebody else holds it.
-    pub async fn release_source(
+    pub fn release_source(
         &self,
         call: Call,
         source: SourceName,
         session: SourceLeaseToken,
-    ) -> Result<bool, Error> {
-        self.require_sources(call).await?;
-        let (outcome, done) = self.change_source(call, &source, SourceChange::Release(session)).await?;
-        match outcome {
-            Ok(_) => self.changed(call.store, &done).map(|_| true),
-            Err(SourceRefusal::Lost(_)) => Ok(false),
-            Err(refusal) => Err(unexpected(&source, &refusal)),
-        }
+    ) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            self.require_sources(call).await?;
+            let (outcome, done) = self.change_source(call, &source, SourceChange::Release(session)).await?;
+            match outcome {
+                Ok(_) => self.changed(call.store, &done).map(|_| true),
+                Err(SourceRefusal::Lost(_)) => Ok(false),
+                Err(refusal) => Err(unexpected(&source, &refusal)),
+            }
+        })
     }
 }
 

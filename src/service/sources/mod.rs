@@ -16,6 +16,7 @@ mod wait;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 pub use ingest::IngestResult;
 pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 use quorate_consistency::{Requirement, Zookie};
@@ -34,8 +35,8 @@ pub use rows::{ReadRows, RowPage};
 pub use wait::WaitForSource;
 
 use self::row_log::EntryRows;
-use super::idempotency::settled;
-use super::{Call, Services};
+use crate::Call;
+use crate::backend::{Backend, settled};
 
 /// A source in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,10 +74,19 @@ fn unexpected(source: &SourceName, refusal: &SourceRefusal) -> Error {
     )
 }
 
-impl Services {
+/// Registers sources, and stores and reconciles their rows.
+pub struct SourceService {
+    backend: Arc<Backend>,
+}
+
+impl SourceService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend) }
+    }
+
     /// Refuses sources if not every member of the cluster could apply their changes.
     async fn require_sources(&self, call: Call) -> Result<(), Error> {
-        self.require_level(call.deadline, FeatureLevel::INGESTION, "sources need").await
+        self.backend.require_level(call.deadline, FeatureLevel::INGESTION, "sources need").await
     }
 
     /// Finds a source in a state that satisfies `requirement`.
@@ -87,11 +97,11 @@ impl Services {
         source: &SourceName,
     ) -> Result<SourceState, Error> {
         self.require_sources(call).await?;
-        self.read_context(call, requirement).await?;
-        let views = Arc::clone(self.views()?);
+        self.backend.read_context(call, requirement).await?;
+        let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
         let find = move || Ok(quorate_raft::find_source(views.ledger(), call.store, &name)?);
-        self.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
+        self.backend.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
     }
 
     /// Makes a change to a source that no schema judges.
@@ -104,7 +114,7 @@ impl Services {
         let mut rows = EntryRows::of_change(&change);
         self.read_rows_before(call, source, rows.as_mut()).await;
         let change = ChangeSource { store: call.store, source: source.clone(), change };
-        let done = settled::<ChangeSource>(self.propose(call, change.into()).await?)?;
+        let done = settled::<ChangeSource>(self.backend.propose(call, change.into()).await?)?;
         self.note_rows(call, source, rows.filter(|_| done.outcome.is_ok()), done.revision).await;
         let outcome = match done.outcome.clone() {
             Ok(report) => Ok(report),
@@ -120,28 +130,34 @@ impl Services {
 
     /// The first state that includes the change.
     fn changed(&self, store: StoreId, done: &ProposalResult<ChangeSource>) -> Result<Zookie, Error> {
-        Ok(self.written(store, done.revision, done.repeated)?.zookie)
+        Ok(self.backend.written(store, done.revision, done.repeated)?.zookie)
     }
 
     /// The sources of the store, or one of them.
-    pub async fn list_sources(&self, call: Call, only: Option<SourceName>) -> Result<Vec<ListedSource>, Error> {
-        self.require_sources(call).await?;
-        self.read_context(call, Requirement::FullyConsistent).await?;
-        let views = Arc::clone(self.views()?);
-        let list = move || Ok(quorate_raft::sources(views.ledger(), call.store)?);
-        let mut found = self.pool.run(call.deadline, list).await?;
-        if let Some(only) = only {
-            found.retain(|(name, _)| *name == only);
-            if found.is_empty() {
-                return Err(unknown(&only));
+    pub fn list_sources(
+        &self,
+        call: Call,
+        only: Option<SourceName>,
+    ) -> BoxFuture<'_, Result<Vec<ListedSource>, Error>> {
+        Box::pin(async move {
+            self.require_sources(call).await?;
+            self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let views = Arc::clone(self.backend.views()?);
+            let list = move || Ok(quorate_raft::sources(views.ledger(), call.store)?);
+            let mut found = self.backend.pool.run(call.deadline, list).await?;
+            if let Some(only) = only {
+                found.retain(|(name, _)| *name == only);
+                if found.is_empty() {
+                    return Err(unknown(&only));
+                }
             }
-        }
-        let now = self.views()?.now();
-        let shown = |(name, state): (SourceName, SourceState)| {
-            let is_held = state.is_held(now);
-            let zookie = self.zookie(call.store, state.stored_at)?;
-            Ok(ListedSource { name, state, is_held, zookie })
-        };
-        found.into_iter().map(shown).collect()
+            let now = self.backend.views()?.now();
+            let shown = |(name, state): (SourceName, SourceState)| {
+                let is_held = state.is_held(now);
+                let zookie = self.backend.zookie(call.store, state.stored_at)?;
+                Ok(ListedSource { name, state, is_held, zookie })
+            };
+            found.into_iter().map(shown).collect()
+        })
     }
 }

@@ -5,6 +5,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Effect, Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
@@ -13,8 +14,8 @@ use quorate_raft::{SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
 use serde::{Deserialize, Serialize};
 
-use super::{Ingest, IngestResult, Phase, SourceLeaseToken, SourceState, unexpected};
-use crate::{Call, Services};
+use super::{Ingest, IngestResult, Phase, SourceLeaseToken, SourceService, SourceState, unexpected};
+use crate::Call;
 
 /// Rows, and relationships, that one entry removes at most.
 const ROWS: usize = 2_000;
@@ -134,79 +135,85 @@ impl SweepPosition {
 /// The rows and relationships to remove next, and the position to continue at; `None` at the end.
 type SweepBatch = (Vec<RowName>, Vec<TupleKey>, Option<SweepPosition>);
 
-impl Services {
+impl SourceService {
     /// Begins a reconcile: from now on, rows are sent again. Returns their number, or the current session if another
     /// connector holds the source.
-    pub async fn begin_reconcile(
+    pub fn begin_reconcile(
         &self,
         call: Call,
         source: SourceName,
         session: SourceLeaseToken,
         position: Vec<u8>,
-    ) -> Result<Result<u64, SourceLeaseToken>, Error> {
-        self.require_sources(call).await?;
-        let most = limits::SOURCE_POSITION_BYTES;
-        if position.len() > most {
-            let message = format!("position has {} bytes; the limit is {most}", position.len());
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        }
-        let begin = SourceChange::BeginReconcile { session, position };
-        let (outcome, done) = self.change_source(call, &source, begin).await?;
-        match outcome {
-            Ok(report) => self.changed(call.store, &done).map(|_| Ok(report.counts.unsent)),
-            Err(SourceRefusal::Lost(session)) => Ok(Err(session)),
-            Err(refusal) => Err(unexpected(&source, &refusal)),
-        }
+    ) -> BoxFuture<'_, Result<Result<u64, SourceLeaseToken>, Error>> {
+        Box::pin(async move {
+            self.require_sources(call).await?;
+            let most = limits::SOURCE_POSITION_BYTES;
+            if position.len() > most {
+                let message = format!("position has {} bytes; the limit is {most}", position.len());
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            }
+            let begin = SourceChange::BeginReconcile { session, position };
+            let (outcome, done) = self.change_source(call, &source, begin).await?;
+            match outcome {
+                Ok(report) => self.changed(call.store, &done).map(|_| Ok(report.counts.unsent)),
+                Err(SourceRefusal::Lost(session)) => Ok(Err(session)),
+                Err(refusal) => Err(unexpected(&source, &refusal)),
+            }
+        })
     }
 
     /// Allows the current reconcile to remove whatever it finds; `false` if there is none.
-    pub async fn confirm_sweep(&self, call: Call, source: SourceName) -> Result<bool, Error> {
-        self.require_sources(call).await?;
-        let (outcome, done) = self.change_source(call, &source, SourceChange::ConfirmSweep).await?;
-        match outcome {
-            Ok(_) => self.changed(call.store, &done).map(|_| true),
-            Err(SourceRefusal::NoReconcile) => Ok(false),
-            Err(refusal) => Err(unexpected(&source, &refusal)),
-        }
+    pub fn confirm_sweep(&self, call: Call, source: SourceName) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            self.require_sources(call).await?;
+            let (outcome, done) = self.change_source(call, &source, SourceChange::ConfirmSweep).await?;
+            match outcome {
+                Ok(_) => self.changed(call.store, &done).map(|_| true),
+                Err(SourceRefusal::NoReconcile) => Ok(false),
+                Err(refusal) => Err(unexpected(&source, &refusal)),
+            }
+        })
     }
 
     /// Removes a part of what was not sent again.
-    pub async fn sweep(&self, call: Call, request: SweepRequest) -> Result<SweepAnswer, Error> {
-        const DUE: &str = "no reconcile is under way: begin one, and send the rows of the source";
-        let mut next = SweepPosition::of(&request.cursor)?;
-        let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
-        let swept = |done, cursor| -> Result<SweepAnswer, Error> {
-            let zookie = self.zookie(call.store, state.stored_at)?;
-            Ok(SweepAnswer::Swept(SweepResult { done, cursor, rows: 0, relationships: 0, zookie }))
-        };
-        match state.phase {
-            // The answer to the last part was lost.
-            Phase::Settled => return swept(true, Vec::new()),
-            Phase::Due => return Err(Error::new(ErrorCode::WrongState, DUE)),
-            Phase::Sending => {
-                let mut strays = true;
-                let mut looked = StrayCount::default();
-                if !request.confirmed && !state.confirmed {
-                    if let SweepPosition::Look(before) = next {
-                        looked = before;
+    pub fn sweep(&self, call: Call, request: SweepRequest) -> BoxFuture<'_, Result<SweepAnswer, Error>> {
+        Box::pin(async move {
+            const DUE: &str = "no reconcile is under way: begin one, and send the rows of the source";
+            let mut next = SweepPosition::of(&request.cursor)?;
+            let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
+            let swept = |done, cursor| -> Result<SweepAnswer, Error> {
+                let zookie = self.backend.zookie(call.store, state.stored_at)?;
+                Ok(SweepAnswer::Swept(SweepResult { done, cursor, rows: 0, relationships: 0, zookie }))
+            };
+            match state.phase {
+                // The answer to the last part was lost.
+                Phase::Settled => return swept(true, Vec::new()),
+                Phase::Due => return Err(Error::new(ErrorCode::WrongState, DUE)),
+                Phase::Sending => {
+                    let mut strays = true;
+                    let mut looked = StrayCount::default();
+                    if !request.confirmed && !state.confirmed {
+                        if let SweepPosition::Look(before) = next {
+                            looked = before;
+                        }
+                        let (now, is_all) = self.look_at_strays(call, &state, looked).await?;
+                        if !is_all {
+                            return match self.keep_source(call, &request, &state).await? {
+                                Some(session) => Ok(SweepAnswer::Lost(session)),
+                                None => swept(false, SweepPosition::Look(now).cursor()),
+                            };
+                        }
+                        (looked, strays) = (now.clone(), now.strays > 0);
                     }
-                    let (now, is_all) = self.look_at_strays(call, &state, looked).await?;
-                    if !is_all {
-                        return match self.keep_source(call, &request, &state).await? {
-                            Some(session) => Ok(SweepAnswer::Lost(session)),
-                            None => swept(false, SweepPosition::Look(now).cursor()),
-                        };
+                    if let Some(answer) = self.start_sweep(call, &request, &state, looked).await? {
+                        return Ok(answer);
                     }
-                    (looked, strays) = (now.clone(), now.strays > 0);
+                    next = SweepPosition::Row { after: None, strays };
                 }
-                if let Some(answer) = self.start_sweep(call, &request, &state, looked).await? {
-                    return Ok(answer);
-                }
-                next = SweepPosition::Row { after: None, strays };
+                Phase::Sweeping => {}
             }
-            Phase::Sweeping => {}
-        }
-        self.sweep_on(call, request, &state, next).await
+            self.sweep_on(call, request, &state, next).await
+        })
     }
 
     /// Renews the connector's hold while nothing is removed yet. Returns the session of another holder, if any.
@@ -312,7 +319,7 @@ impl Services {
         if unsettled(state).next().is_none() {
             return Ok((looked, true));
         }
-        let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
+        let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
         let state = state.clone();
         let look = move || {
             let from = (looked.relation, looked.after.take());
@@ -330,12 +337,12 @@ impl Services {
             }
             Ok((looked, is_all))
         };
-        self.pool.run(call.deadline, look).await
+        self.backend.pool.run(call.deadline, look).await
     }
 
     async fn find_unsent(&self, call: Call, state: &SourceState, next: SweepPosition) -> Result<SweepBatch, Error> {
-        let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
-        let views = Arc::clone(self.views()?);
+        let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
+        let views = Arc::clone(self.backend.views()?);
         let state = state.clone();
         let find = move || {
             let from = match next {
@@ -361,7 +368,7 @@ impl Services {
             })?;
             Ok((Vec::new(), strays, next.map(|(relation, after)| SweepPosition::Stray(relation, Some(after)))))
         };
-        self.pool.run(call.deadline, find).await
+        self.backend.pool.run(call.deadline, find).await
     }
 }
 

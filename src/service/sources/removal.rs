@@ -4,13 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Revision, RowName, SourceName, limits};
 use quorate_raft::SourceChange;
 use quorate_runtime::clock::monotonic;
 
-use super::{SourceState, unexpected};
-use crate::{Call, Services};
+use super::{SourceService, SourceState, unexpected};
+use crate::Call;
 
 /// Rows that one entry removes.
 const ROWS: usize = 2_000;
@@ -28,26 +29,33 @@ pub struct RemovalProgress {
     pub zookie: Zookie,
 }
 
-impl Services {
+impl SourceService {
     /// Removes a part of a source, with its relationships unless `keep` is set.
-    pub async fn remove_source(&self, call: Call, source: SourceName, keep: bool) -> Result<RemovalProgress, Error> {
-        let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-        let (outcome, done) = self.change_source(call, &source, SourceChange::Remove { keep }).await?;
-        outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-        let mut rows = 0;
-        let mut newest = done.revision;
-        let end = call.deadline.min(monotonic() + TURN);
-        loop {
-            let step = self.next_removal(call, newest, &state).await?;
-            let (outcome, done) = self.change_source(call, &source, step).await?;
-            let report = outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-            newest = done.revision;
-            rows += report.rows;
-            if report.finished || monotonic() >= end {
-                let zookie = self.changed(call.store, &done)?;
-                return Ok(RemovalProgress { done: report.finished, rows, zookie });
+    pub fn remove_source(
+        &self,
+        call: Call,
+        source: SourceName,
+        keep: bool,
+    ) -> BoxFuture<'_, Result<RemovalProgress, Error>> {
+        Box::pin(async move {
+            let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+            let (outcome, done) = self.change_source(call, &source, SourceChange::Remove { keep }).await?;
+            outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+            let mut rows = 0;
+            let mut newest = done.revision;
+            let end = call.deadline.min(monotonic() + TURN);
+            loop {
+                let step = self.next_removal(call, newest, &state).await?;
+                let (outcome, done) = self.change_source(call, &source, step).await?;
+                let report = outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+                newest = done.revision;
+                rows += report.rows;
+                if report.finished || monotonic() >= end {
+                    let zookie = self.changed(call.store, &done)?;
+                    return Ok(RemovalProgress { done: report.finished, rows, zookie });
+                }
             }
-        }
+        })
     }
 
     /// The next part to remove, found in a state that includes all earlier removals.
@@ -57,8 +65,8 @@ impl Services {
         newest: Revision,
         SourceState { number, .. }: &SourceState,
     ) -> Result<SourceChange, Error> {
-        self.views()?.view(call.store, Requirement::AtLeastAsFresh(newest), call.deadline).await?;
-        let views = Arc::clone(self.views()?);
+        self.backend.views()?.view(call.store, Requirement::AtLeastAsFresh(newest), call.deadline).await?;
+        let views = Arc::clone(self.backend.views()?);
         let number = *number;
         let find = move || {
             let place = (views.ledger(), call.store, number);
@@ -74,6 +82,6 @@ impl Services {
             let last = rows.is_empty() && others.is_empty();
             Ok(SourceChange::RemoveStep { rows, others, last })
         };
-        self.pool.run(call.deadline, find).await
+        self.backend.pool.run(call.deadline, find).await
     }
 }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
 use quorate_raft::{FeatureLevel, SourceChange};
 
 use super::ingest::ActiveSchemas;
-use super::{Row, RowState, SourceCounts, SourceState, unexpected};
-use crate::{Call, Services};
+use super::{Row, RowState, SourceCounts, SourceService, SourceState, unexpected};
+use crate::Call;
 
 /// Relationships of waiting rows that one entry applies.
 const AT_ONCE: usize = limits::IMPORT_ENTRY_TUPLES;
@@ -35,32 +36,39 @@ struct RetryBatch {
     all: bool,
 }
 
-impl Services {
+impl SourceService {
     /// Tries rows again: only those with this table and this key, if given.
-    pub async fn retry_rows(
+    pub fn retry_rows(
         &self,
         call: Call,
         source: SourceName,
         table: Option<String>,
         key: Option<String>,
-    ) -> Result<RetryResult, Error> {
-        let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-        let within = move |row: &RowName| {
-            table.as_ref().is_none_or(|table| row.table() == table) && key.as_ref().is_none_or(|key| row.key() == key)
-        };
-        let tried = self.look_at_unapplied(call, &state, within).await?;
-        let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
-        let applied = tried.accepted.len() as u64;
-        let handed_back = tried.failed.len() as u64;
-        if applied + handed_back == 0 {
-            return Ok(RetryResult::default());
-        }
-        let retry =
-            SourceChange::Retry { schema_revision: revision, accepted: tried.accepted, all, handed_back: tried.failed };
-        let (outcome, done) = self.change_source(call, &source, retry).await?;
-        outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-        let _: Zookie = self.changed(call.store, &done)?;
-        Ok(RetryResult { applied, handed_back })
+    ) -> BoxFuture<'_, Result<RetryResult, Error>> {
+        Box::pin(async move {
+            let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+            let within = move |row: &RowName| {
+                table.as_ref().is_none_or(|table| row.table() == table)
+                    && key.as_ref().is_none_or(|key| row.key() == key)
+            };
+            let tried = self.look_at_unapplied(call, &state, within).await?;
+            let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
+            let applied = tried.accepted.len() as u64;
+            let handed_back = tried.failed.len() as u64;
+            if applied + handed_back == 0 {
+                return Ok(RetryResult::default());
+            }
+            let retry = SourceChange::Retry {
+                schema_revision: revision,
+                accepted: tried.accepted,
+                all,
+                handed_back: tried.failed,
+            };
+            let (outcome, done) = self.change_source(call, &source, retry).await?;
+            outcome.map_err(|refusal| unexpected(&source, &refusal))?;
+            let _: Zookie = self.changed(call.store, &done)?;
+            Ok(RetryResult { applied, handed_back })
+        })
     }
 
     /// Applies rows that waited for a schema, if the schema is another one than `judged_by`, which judged them last.
@@ -70,8 +78,9 @@ impl Services {
         source: &SourceName,
         judged_by: Option<Revision>,
     ) -> Result<Option<SourceCounts>, Error> {
-        let read_context = self.read_context(call, Requirement::MinimizeLatency).await?;
-        let current = self.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&read_context)?.revision)).await?;
+        let read_context = self.backend.read_context(call, Requirement::MinimizeLatency).await?;
+        let current =
+            self.backend.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&read_context)?.revision)).await?;
         if current == judged_by {
             return Ok(None);
         }
@@ -96,8 +105,8 @@ impl Services {
         state: &SourceState,
         within: impl Fn(&RowName) -> bool + Send + 'static,
     ) -> Result<RetryBatch, Error> {
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        let views = Arc::clone(self.views()?);
+        let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+        let views = Arc::clone(self.backend.views()?);
         let number = state.number;
         let look = move || {
             let judges = ActiveSchemas::of(&read_context)?;
@@ -132,12 +141,12 @@ impl Services {
             }
             Ok(tried)
         };
-        self.pool.run(call.deadline, look).await
+        self.backend.pool.run(call.deadline, look).await
     }
 
     /// Forgets the versions of deleted rows, if the source repeats nothing older.
     pub(super) async fn forget_deleted(&self, call: Call, source: &SourceName) -> Result<(), Error> {
-        let views = Arc::clone(self.views()?);
+        let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
         // Below this level, they must also have been deleted long ago.
         let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
@@ -156,7 +165,7 @@ impl Services {
             }
             Ok(quorate_raft::tombstones(place, TimestampMs(until), FORGOTTEN)?)
         };
-        let rows = self.pool.run(call.deadline, find).await?;
+        let rows = self.backend.pool.run(call.deadline, find).await?;
         if !rows.is_empty() {
             let (outcome, _) = self.change_source(call, source, SourceChange::Forget { rows }).await?;
             outcome.map_err(|refusal| unexpected(source, &refusal))?;

@@ -13,8 +13,8 @@ use quorate_raft::SourceChange;
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
 use serde_json::{Value, json};
 
-use super::{Ingest, RowState, RowUpdate};
-use crate::{Call, Services};
+use super::{Ingest, RowState, RowUpdate, SourceService};
+use crate::Call;
 
 /// The rows of an entry, and the relationships that each may change.
 #[derive(Debug, Default)]
@@ -100,14 +100,14 @@ impl EntryRows {
     }
 }
 
-impl Services {
+impl SourceService {
     /// Adds what the rows give before their entry. If that cannot be read, the lines lack rows, but no relationships.
     pub(super) async fn read_rows_before(&self, call: Call, source: &SourceName, rows: Option<&mut EntryRows>) {
         let Some(rows) = rows else { return };
         let names = rows.names.clone();
         let gave = async {
             let number = self.find_source(call, Requirement::FullyConsistent, source).await?.number;
-            let views = Arc::clone(self.views()?);
+            let views = Arc::clone(self.backend.views()?);
             let read = move || {
                 let mut gave = HashMap::default();
                 for (place, name) in names.iter().enumerate() {
@@ -118,7 +118,7 @@ impl Services {
                 }
                 Ok(gave)
             };
-            self.pool.run(call.deadline, read).await
+            self.backend.pool.run(call.deadline, read).await
         };
         rows.gave = gave.await.unwrap_or_default();
     }
@@ -128,14 +128,14 @@ impl Services {
         let (Some(rows), Some(policy)) = (rows, recording_policy()) else { return };
         let parts = async {
             // The answer of the leader may come before this node has applied the entry.
-            self.views()?.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline).await?;
-            let changes = self.changes()?;
+            self.backend.views()?.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline).await?;
+            let changes = self.backend.changes()?;
             let read = move || {
                 let found = changes.changes(call.store, Revision::new(revision.index().saturating_sub(1)), 1)?;
                 let record = found.records.iter().find(|(at, _)| *at == revision);
                 Ok(record.map(|(_, record)| rows.parts(&record.updates, &policy.caveat_values)).unwrap_or_default())
             };
-            self.pool.run(call.deadline, read).await
+            self.backend.pool.run(call.deadline, read).await
         };
         let parts: Result<Vec<Vec<Value>>, Error> = parts.await;
         let source = source.as_str();

@@ -3,12 +3,13 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, RowName, SourceName, StoreId, limits};
 use quorate_storage::store::KeyValues;
 
-use super::{Row, SourceState};
-use crate::{Call, Services};
+use super::{Row, SourceService, SourceState};
+use crate::Call;
 
 /// A request for rows of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,30 +39,32 @@ pub struct RowPage {
     pub position: Vec<u8>,
 }
 
-impl Services {
+impl SourceService {
     /// Reads rows of a source, except deleted ones.
-    pub async fn read_source_rows(&self, call: Call, request: ReadRows) -> Result<RowPage, Error> {
-        let count = request.named.len();
-        let most = limits::READ_LIMIT;
-        if count > most {
-            let message = format!("the request names {count} rows, but the limit is {most}; split it");
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        }
-        let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
-        let views = Arc::clone(self.views()?);
-        let read = move || {
-            let SourceState { number, position, .. } = state;
-            let place = (views.ledger(), call.store, number);
-            let (rows, more) = if !request.named.is_empty() {
-                (named(place, &request.named)?, false)
-            } else if request.only_unapplied {
-                unapplied(place, &request)?
-            } else {
-                all(place, &request)?
+    pub fn read_source_rows(&self, call: Call, request: ReadRows) -> BoxFuture<'_, Result<RowPage, Error>> {
+        Box::pin(async move {
+            let count = request.named.len();
+            let most = limits::READ_LIMIT;
+            if count > most {
+                let message = format!("the request names {count} rows, but the limit is {most}; split it");
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            }
+            let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
+            let views = Arc::clone(self.backend.views()?);
+            let read = move || {
+                let SourceState { number, position, .. } = state;
+                let place = (views.ledger(), call.store, number);
+                let (rows, more) = if !request.named.is_empty() {
+                    (named(place, &request.named)?, false)
+                } else if request.only_unapplied {
+                    unapplied(place, &request)?
+                } else {
+                    all(place, &request)?
+                };
+                Ok(RowPage { rows, more, position })
             };
-            Ok(RowPage { rows, more, position })
-        };
-        self.pool.run(call.deadline, read).await
+            self.backend.pool.run(call.deadline, read).await
+        })
     }
 }
 

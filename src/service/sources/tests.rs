@@ -9,7 +9,7 @@ use quorate_core::model::{
 
 use super::*;
 use crate::testing::{SCHEMA, TestNode, call, key, update};
-use crate::{DeleteTuples, WriteTuples};
+use crate::{DeleteTuples, Services, WriteTuples};
 
 fn source() -> SourceName {
     SourceName::new("crm").expect("valid")
@@ -69,16 +69,16 @@ fn wait(version: u64) -> WaitForSource {
 }
 
 async fn begun(services: &Services) -> u64 {
-    let registered = services.register_source(call(), source(), BTreeSet::from([member()])).await.expect("new");
+    let registered = services.sources.register_source(call(), source(), BTreeSet::from([member()])).await.expect("new");
     assert!(registered.created && registered.changed);
     let OpenResult::Yes { epoch, phase: Phase::Due, reasons, .. } =
-        services.open_source(call(), open("one")).await.expect("new")
+        services.sources.open_source(call(), open("one")).await.expect("new")
     else {
         panic!("nobody holds it")
     };
     assert_eq!(reasons, BTreeSet::from([ReconcileReason::New]));
     let session = SourceLeaseToken { epoch, holder: "one".into() };
-    let begun = services.begin_reconcile(call(), source(), session, b"0".to_vec()).await.expect("it is open");
+    let begun = services.sources.begin_reconcile(call(), source(), session, b"0".to_vec()).await.expect("it is open");
     assert_eq!(begun, Ok(0));
     epoch
 }
@@ -93,39 +93,39 @@ fn stored(ingested: IngestResult) -> (bool, SourceCounts) {
 #[tokio::test]
 async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
     let (node, services) = TestNode::start();
-    let early = services.open_source(call(), open("one")).await.expect_err("not all could apply it");
+    let early = services.sources.open_source(call(), open("one")).await.expect_err("not all could apply it");
     assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 6"), "{early:?}");
     node.raise(FeatureLevel::INGESTION);
-    let unknown = services.open_source(call(), open("one")).await.expect_err("it is not registered");
+    let unknown = services.sources.open_source(call(), open("one")).await.expect_err("it is not registered");
     assert_eq!(unknown.code, ErrorCode::UnknownSource);
-    services.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
     let epoch = begun(&services).await;
 
     let request = || rows(epoch, b"0", b"1", vec![row("a", 1, &["group:g#member@user:x", "group:g#member@user:x"])]);
-    let (repeated, counts) = stored(services.ingest(call(), request()).await.expect("in order"));
+    let (repeated, counts) = stored(services.sources.ingest(call(), request()).await.expect("in order"));
     assert_eq!((repeated, counts.applied, counts.unaccepted), (false, 0, 1));
-    assert!(stored(services.ingest(call(), request()).await.expect("in order")).0, "the same again");
+    assert!(stored(services.sources.ingest(call(), request()).await.expect("in order")).0, "the same again");
     assert_eq!(
-        services.ingest(call(), rows(epoch, b"0", b"9", vec![])).await,
+        services.sources.ingest(call(), rows(epoch, b"0", b"9", vec![])).await,
         Ok(IngestResult::Elsewhere(b"1".to_vec()))
     );
     let read = ReadRows { source: source(), only_unapplied: true, table: None, named: vec![], after: None, limit: 9 };
-    let waits = services.read_source_rows(call(), read.clone()).await.expect("there is one").rows;
+    let waits = services.sources.read_source_rows(call(), read.clone()).await.expect("there is one").rows;
     assert!(
         matches!(&waits[..], [(_, Row { state: RowState::Unaccepted { reason, .. }, .. })] if reason.contains("member"))
     );
 
     // The next request of the connector is enough.
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("nothing is in the way");
-    let alive = services.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("nothing is in the way");
+    let alive = services.sources.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
     assert_eq!(
-        (stored(alive).1.applied, services.read_source_rows(call(), read).await.expect("none").rows),
+        (stored(alive).1.applied, services.sources.read_source_rows(call(), read).await.expect("none").rows),
         (1, vec![])
     );
-    let zookie = services.wait_for_source(call(), wait(7)).await.expect("it is complete");
+    let zookie = services.sources.wait_for_source(call(), wait(7)).await.expect("it is complete");
     assert!(zookie.revision < node.applied());
     let late = Call { deadline: std::time::Instant::now() + Duration::from_millis(20), ..call() };
-    let late = services.wait_for_source(late, wait(8)).await.expect_err("nobody said so");
+    let late = services.sources.wait_for_source(late, wait(8)).await.expect_err("nobody said so");
     assert_eq!(late.code, ErrorCode::DeadlineExceeded);
 }
 
@@ -133,33 +133,33 @@ async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
 async fn a_wait_includes_what_a_commit_took_away() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let all = || (0..20).map(|at| row(&at.to_string(), 1, &[&format!("group:g#member@user:u{at}")]));
-    stored(services.ingest(call(), rows(epoch, b"0", b"1", all().collect())).await.expect("in order"));
-    let swept = async |cursor| services.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
+    stored(services.sources.ingest(call(), rows(epoch, b"0", b"1", all().collect())).await.expect("in order"));
+    let swept = async |cursor| services.sources.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
     assert!(matches!(swept(vec![]).await, SweepAnswer::Swept(SweepResult { done: true, .. })));
-    services.wait_for_source(call(), wait(7)).await.expect("it is complete");
+    services.sources.wait_for_source(call(), wait(7)).await.expect("it is complete");
 
     // All rows come again, but for a half that the source does not have any more.
     let session = SourceLeaseToken { epoch, holder: "one".into() };
-    let begun = services.begin_reconcile(call(), source(), session, b"2".to_vec()).await.expect("it is open");
+    let begun = services.sources.begin_reconcile(call(), source(), session, b"2".to_vec()).await.expect("it is open");
     assert_eq!(begun, Ok(20));
     let findings = SourceFindings { unconfirmed: 10, ..SourceFindings::default() }.within(b"{}".to_vec());
     let half = all().take(10).map(|row| RowChange { version: RowVersion { number: 2, part: 0 }, ..row }).collect();
-    stored(services.ingest(call(), rows(epoch, b"2", &findings, half)).await.expect("in order"));
+    stored(services.sources.ingest(call(), rows(epoch, b"2", &findings, half)).await.expect("in order"));
     let SweepAnswer::Asks(asks) = swept(vec![]).await else { panic!("a half is much") };
     assert_eq!((asks.rows, asks.of_rows), (10, 20));
     let soon = || Call { deadline: std::time::Instant::now() + Duration::from_millis(20), ..call() };
-    let late = services.wait_for_source(soon(), wait(7)).await.expect_err("somebody is still in");
+    let late = services.sources.wait_for_source(soon(), wait(7)).await.expect_err("somebody is still in");
     assert!(late.code == ErrorCode::DeadlineExceeded && late.message.contains("10 rows"), "{late:?}");
     assert!(late.message.contains("sources confirm"), "{late:?}");
     let position = WaitForSource { position_only: true, ..wait(7) };
-    services.wait_for_source(soon(), position).await.expect("a comparison needs no more");
-    let summary = services.list_sources(call(), None).await.expect("one").remove(0).state.findings();
+    services.sources.wait_for_source(soon(), position).await.expect("a comparison needs no more");
+    let summary = services.sources.list_sources(call(), None).await.expect("one").remove(0).state.findings();
     assert_eq!(summary.unconfirmed, 10);
 
-    assert_eq!(services.confirm_sweep(call(), source()).await, Ok(true));
+    assert_eq!(services.sources.confirm_sweep(call(), source()).await, Ok(true));
     let mut cursor = Vec::new();
     let last = loop {
         let SweepAnswer::Swept(swept) = swept(cursor).await else { panic!("it was confirmed") };
@@ -168,7 +168,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
         }
         cursor = swept.cursor;
     };
-    let zookie = services.wait_for_source(call(), wait(7)).await.expect("nothing is missing");
+    let zookie = services.sources.wait_for_source(call(), wait(7)).await.expect("nothing is missing");
     assert!(zookie.revision >= last.revision, "a check with it sees the removal");
 }
 
@@ -176,17 +176,19 @@ async fn a_wait_includes_what_a_commit_took_away() {
 async fn what_a_source_owns_is_its_own_and_the_answer_names_it() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     begun(&services).await;
     let updates = vec![update(UpdateKind::Touch, "group:g#member@user:x")];
-    let refused = services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await;
+    let refused = services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await;
     let refused = refused.expect_err("it is the source's");
     assert!(refused.code == ErrorCode::RelationOwned && refused.message.contains("crm"), "{refused:?}");
     let foreign = rows(1, b"0", b"1", vec![row("a", 1, &["document:d#owner@user:x"])]);
-    let foreign = services.ingest(call(), foreign).await.expect_err("it is nobody's, and not the source's");
+    let foreign = services.sources.ingest(call(), foreign).await.expect_err("it is nobody's, and not the source's");
     assert!(foreign.code == ErrorCode::InvalidArgument && foreign.message.contains("document#owner"), "{foreign:?}");
-    let taken =
-        services.register_source(call(), SourceName::new("hr").expect("valid"), BTreeSet::from([member()])).await;
+    let taken = services
+        .sources
+        .register_source(call(), SourceName::new("hr").expect("valid"), BTreeSet::from([member()]))
+        .await;
     assert_eq!(taken.expect_err("it has an owner").code, ErrorCode::RelationOwned);
 }
 
@@ -195,44 +197,44 @@ async fn one_connector_holds_a_source_until_it_is_silent_or_releases_it() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
     let epoch = begun(&services).await;
-    let held = services.open_source(call(), open("two")).await.expect("an answer");
+    let held = services.sources.open_source(call(), open("two")).await.expect("an answer");
     assert!(
         matches!(&held, OpenResult::HeldBy { holder, lapses_in } if holder == "one" && !lapses_in.is_zero()),
         "{held:?}"
     );
     *node.cluster_time.lock() = TimestampMs(quorate_runtime::clock::wall_clock().0 + 31_000);
-    let taken = services.open_source(call(), open("two")).await.expect("an answer");
+    let taken = services.sources.open_source(call(), open("two")).await.expect("an answer");
     let OpenResult::Yes { epoch: newer, phase: Phase::Sending, .. } = taken else { panic!("{taken:?}") };
     assert_eq!(newer, epoch + 1);
-    let lost = services.ingest(call(), rows(epoch, b"0", b"1", vec![])).await.expect("an answer");
+    let lost = services.sources.ingest(call(), rows(epoch, b"0", b"1", vec![])).await.expect("an answer");
     assert_eq!(lost, IngestResult::Lost(SourceLeaseToken { epoch: newer, holder: "two".into() }));
     let session = SourceLeaseToken { epoch: newer, holder: "two".into() };
-    assert_eq!(services.release_source(call(), source(), session.clone()).await, Ok(true));
-    assert_eq!(services.release_source(call(), source(), session).await, Ok(false));
-    assert!(matches!(services.open_source(call(), open("one")).await, Ok(OpenResult::Yes { .. })));
+    assert_eq!(services.sources.release_source(call(), source(), session.clone()).await, Ok(true));
+    assert_eq!(services.sources.release_source(call(), source(), session).await, Ok(false));
+    assert!(matches!(services.sources.open_source(call(), open("one")).await, Ok(OpenResult::Yes { .. })));
 }
 
 #[tokio::test]
 async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     // Written before the source owned the relation.
     let old = ["a", "b"].map(|user| update(UpdateKind::Touch, &format!("group:g#member@user:{user}"))).to_vec();
-    services.write_tuples(call(), WriteTuples { updates: old, ..WriteTuples::default() }).await.expect("valid");
+    services.tuples.write_tuples(call(), WriteTuples { updates: old, ..WriteTuples::default() }).await.expect("valid");
     let epoch = begun(&services).await;
     let sent = vec![row("1", 1, &["group:g#member@user:a"]), row("2", 1, &["group:g#member@user:c"])];
-    stored(services.ingest(call(), rows(epoch, b"0", b"1", sent)).await.expect("in order"));
-    let SweepAnswer::Asks(asks) = services.sweep(call(), sweep(epoch, vec![])).await.expect("an answer") else {
+    stored(services.sources.ingest(call(), rows(epoch, b"0", b"1", sent)).await.expect("in order"));
+    let SweepAnswer::Asks(asks) = services.sources.sweep(call(), sweep(epoch, vec![])).await.expect("an answer") else {
         panic!("a third is much")
     };
     assert_eq!((asks.relationships, asks.of_relationships), (1, 3));
     assert_eq!(asks.examples, ["group:g#member@user:b"]);
-    assert_eq!(services.confirm_sweep(call(), source()).await, Ok(true));
+    assert_eq!(services.sources.confirm_sweep(call(), source()).await, Ok(true));
     let mut cursor = Vec::new();
     let mut relationships = 0;
     loop {
-        let swept = services.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
+        let swept = services.sources.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
         let SweepAnswer::Swept(swept) = swept else { panic!("{swept:?}") };
         relationships += swept.relationships;
         if swept.done {
@@ -241,37 +243,38 @@ async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much()
         cursor = swept.cursor;
     }
     assert_eq!(relationships, 1);
-    let [ListedSource { state, .. }] = &services.list_sources(call(), None).await.expect("one")[..] else {
+    let [ListedSource { state, .. }] = &services.sources.list_sources(call(), None).await.expect("one")[..] else {
         panic!("there is one")
     };
     assert_eq!((state.phase, state.counts.applied), (Phase::Settled, 2));
 
-    let removed = services.remove_source(call(), source(), false).await.expect("it is there");
+    let removed = services.sources.remove_source(call(), source(), false).await.expect("it is there");
     assert!(removed.done && removed.rows == 2, "{removed:?}");
     let filter = quorate_core::model::TupleFilter { resource_type: Some(member().object_type), ..Default::default() };
     let preconditions = Vec::new();
     let metadata_json = String::new();
     let delete =
         DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None };
-    assert_eq!(services.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
+    assert_eq!(services.tuples.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
 }
 
 #[tokio::test]
 async fn rows_that_failed_are_handed_back_to_their_connector() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let fails = RowChange { state: RowUpdate::Fails { reason: "é".repeat(400) }, ..row("a", 1, &[]) };
-    let counts = stored(services.ingest(call(), rows(epoch, b"0", b"1", vec![fails])).await.expect("in order")).1;
+    let counts =
+        stored(services.sources.ingest(call(), rows(epoch, b"0", b"1", vec![fails])).await.expect("in order")).1;
     assert_eq!(counts.failed, 1);
-    let retry = |table: &str| services.retry_rows(call(), source(), Some(table.to_owned()), None);
+    let retry = |table: &str| services.sources.retry_rows(call(), source(), Some(table.to_owned()), None);
     assert_eq!(retry("other").await, Ok(RetryResult::default()));
     assert_eq!(retry("members").await, Ok(RetryResult { applied: 0, handed_back: 1 }));
-    let alive = services.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
+    let alive = services.sources.ingest(call(), rows(epoch, b"1", b"1", vec![])).await.expect("nothing is wrong");
     assert_eq!(stored(alive).1.retried, 1);
     let again = rows(epoch, b"1", b"2", vec![row("a", 1, &["group:g#member@user:x"])]);
-    assert_eq!(stored(services.ingest(call(), again).await.expect("in order")).1.applied, 1);
+    assert_eq!(stored(services.sources.ingest(call(), again).await.expect("in order")).1.applied, 1);
     let twice = rows(epoch, b"2", b"3", vec![row("a", 2, &[]), row("a", 3, &[])]);
-    assert_eq!(services.ingest(call(), twice).await.expect_err("which one?").code, ErrorCode::InvalidArgument);
+    assert_eq!(services.sources.ingest(call(), twice).await.expect_err("which one?").code, ErrorCode::InvalidArgument);
 }

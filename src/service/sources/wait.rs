@@ -3,11 +3,12 @@
 //! After a source had to be read again, the rows that it does not have any more keep their relationships until they are
 //! removed, and somebody may have to confirm that. So the position alone does not say that a revocation has arrived.
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SourceName};
 
-use super::{Phase, ReconcileReason, SourceState};
-use crate::{Call, Services};
+use super::{Phase, ReconcileReason, SourceService, SourceState};
+use crate::Call;
 
 /// A request to wait for a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,44 +21,48 @@ pub struct WaitForSource {
     pub position_only: bool,
 }
 
-impl Services {
+impl SourceService {
     /// Waits until a source has stored all changes up to a version, and returns a state that includes them.
-    pub async fn wait_for_source(&self, call: Call, wait: WaitForSource) -> Result<Zookie, Error> {
-        let WaitForSource { source, version, position_only } = wait;
-        let changes = self.changes()?;
-        let mut requirement = Requirement::MinimizeLatency;
-        loop {
-            let applied = self.read_context(call, requirement).await?.zookie.revision;
-            let lacks = match self.find_source(call, requirement, &source).await {
-                Ok(state) => match lacks(&state, version, position_only) {
-                    None => return self.has_all(call, &state).await,
-                    Some(lacks) => lacks,
-                },
-                // This node may lack the entry that registered it.
-                Err(error) if error.code == ErrorCode::UnknownSource && requirement != Requirement::FullyConsistent => {
-                    requirement = Requirement::FullyConsistent;
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            requirement = Requirement::MinimizeLatency;
-            let late = || {
-                let message = format!("the source {source} does not have that commit yet: {lacks}");
-                Error::new(ErrorCode::DeadlineExceeded, message).with("source", &source)
-            };
-            let more = tokio::time::timeout_at(call.deadline.into(), changes.applied_after(applied));
-            more.await.map_err(|_| late())??;
-        }
+    pub fn wait_for_source(&self, call: Call, wait: WaitForSource) -> BoxFuture<'_, Result<Zookie, Error>> {
+        Box::pin(async move {
+            let WaitForSource { source, version, position_only } = wait;
+            let changes = self.backend.changes()?;
+            let mut requirement = Requirement::MinimizeLatency;
+            loop {
+                let applied = self.backend.read_context(call, requirement).await?.zookie.revision;
+                let lacks = match self.find_source(call, requirement, &source).await {
+                    Ok(state) => match lacks(&state, version, position_only) {
+                        None => return self.has_all(call, &state).await,
+                        Some(lacks) => lacks,
+                    },
+                    // This node may lack the entry that registered it.
+                    Err(error)
+                        if error.code == ErrorCode::UnknownSource && requirement != Requirement::FullyConsistent =>
+                    {
+                        requirement = Requirement::FullyConsistent;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                };
+                requirement = Requirement::MinimizeLatency;
+                let late = || {
+                    let message = format!("the source {source} does not have that commit yet: {lacks}");
+                    Error::new(ErrorCode::DeadlineExceeded, message).with("source", &source)
+                };
+                let more = tokio::time::timeout_at(call.deadline.into(), changes.applied_after(applied));
+                more.await.map_err(|_| late())??;
+            }
+        })
     }
 
     /// A zookie for a source that lacks nothing.
     async fn has_all(&self, call: Call, state: &SourceState) -> Result<Zookie, Error> {
         if state.round > 1 {
             // Rows may have been removed after the position was stored, and no record says when.
-            let newest = self.read_context(call, Requirement::FullyConsistent).await?;
+            let newest = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             return Ok(newest.zookie);
         }
-        self.zookie(call.store, state.complete_to.1)
+        self.backend.zookie(call.store, state.complete_to.1)
     }
 }
 

@@ -8,13 +8,13 @@ use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
 use crate::{
     CheckItem, Consistency, Explain, Follow, LookupResources, PointEvent, PointLimits, PointPosition, PointStream,
-    ResourceQuestion, WriteTuples,
+    ResourceQuestion, Services, WriteTuples,
 };
 
 async fn start() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::SUSPENSIONS);
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     write(&services, "document:a#viewer@user:tom").await;
     write(&services, "document:b#viewer@user:*").await;
     (node, services)
@@ -22,7 +22,7 @@ async fn start() -> (Arc<TestNode>, Arc<Services>) {
 
 async fn write(services: &Services, text: &str) -> Zookie {
     let write = WriteTuples { updates: vec![update(UpdateKind::Touch, text)], ..WriteTuples::default() };
-    services.write_tuples(call(), write).await.expect("valid").zookie
+    services.tuples.write_tuples(call(), write).await.expect("valid").zookie
 }
 
 fn users(ids: &[&str]) -> BTreeSet<ObjectRef> {
@@ -34,11 +34,11 @@ fn terms() -> SuspensionTerms {
 }
 
 async fn suspend(services: &Services, id: &str) -> Zookie {
-    services.suspend(call(), false, users(&[id]), terms()).await.expect("valid").zookie
+    services.suspensions.suspend(call(), false, users(&[id]), terms()).await.expect("valid").zookie
 }
 
 async fn resume(services: &Services, id: &str) -> Zookie {
-    services.resume(call(), false, users(&[id]), None).await.expect("valid").zookie
+    services.suspensions.resume(call(), false, users(&[id]), None).await.expect("valid").zookie
 }
 
 async fn check(services: &Services, at: Option<Zookie>, text: &str) -> Result<Decision, ErrorCode> {
@@ -50,7 +50,7 @@ async fn check(services: &Services, at: Option<Zookie>, text: &str) -> Result<De
         context: CaveatContext::new(),
     };
     let consistency = at.map_or(Consistency::FullyConsistent, |at| Consistency::AtExactSnapshot(at.encode()));
-    let answer = services.check(call(), &consistency, item, Explain::No).await;
+    let answer = services.checks.check(call(), &consistency, item, Explain::No).await;
     answer.map(|answer| answer.answer.decision).map_err(|error| error.code)
 }
 
@@ -87,12 +87,12 @@ async fn a_later_page_is_refused() {
         cursor,
         contextual: Vec::new(),
     };
-    let mut first = services.lookup_resources(call(), page(None)).await.expect("valid").batches;
+    let mut first = services.lookups.lookup_resources(call(), page(None)).await.expect("valid").batches;
     let cursor = first.recv().await.expect("a batch").expect("no error").remove(0).cursor;
     suspend(&services, "tom").await;
-    let refused = services.lookup_resources(call(), page(Some(cursor))).await.expect_err("he is suspended");
+    let refused = services.lookups.lookup_resources(call(), page(Some(cursor))).await.expect_err("he is suspended");
     assert_eq!(refused.code, ErrorCode::SubjectSuspended);
-    assert_eq!(services.lookup_resources(call(), page(None)).await.expect("valid").batches.recv().await, None);
+    assert_eq!(services.lookups.lookup_resources(call(), page(None)).await.expect("valid").batches.recv().await, None);
 }
 
 #[tokio::test]
@@ -112,9 +112,12 @@ async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named(
         (&["tom"], because(&"x".repeat(limits::SUSPENSION_REASON_BYTES + 1)), ErrorCode::InvalidArgument),
         (&["tom"], SuspensionTerms { until: Some(TimestampMs(1)), ..terms() }, ErrorCode::InvalidArgument),
     ] {
-        assert_eq!(services.suspend(call(), false, users(ids), terms).await.expect_err("invalid").code, expected);
+        assert_eq!(
+            services.suspensions.suspend(call(), false, users(ids), terms).await.expect_err("invalid").code,
+            expected
+        );
     }
-    let answer = services.suspend(call(), false, users(&["tom", "tmo"]), terms()).await.expect("valid");
+    let answer = services.suspensions.suspend(call(), false, users(&["tom", "tmo"]), terms()).await.expect("valid");
     assert_eq!(answer.unknown, Vec::from_iter(users(&["tmo"])));
 }
 
@@ -122,15 +125,18 @@ async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named(
 async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
     let (_, services) = start().await;
     let many = (0..limits::SUSPENDED_PER_CALL).map(|n| ObjectRef::new("user", &format!("a{n}")).expect("valid"));
-    services.suspend(call(), false, many.collect(), terms()).await.expect("valid");
-    services.suspend(call(), true, users(&["tom"]), terms()).await.expect("valid");
+    services.suspensions.suspend(call(), false, many.collect(), terms()).await.expect("valid");
+    services.suspensions.suspend(call(), true, users(&["tom"]), terms()).await.expect("valid");
     suspend(&services, "tom").await;
-    let first = services.list_suspensions(call(), false, None).await.expect("a page");
+    let first = services.suspensions.list_suspensions(call(), false, None).await.expect("a page");
     let last = &first[limits::SUSPENDED_PER_CALL - 1].suspension;
-    let second =
-        services.list_suspensions(call(), false, Some((last.subject.clone(), last.from))).await.expect("a page");
+    let second = services
+        .suspensions
+        .list_suspensions(call(), false, Some((last.subject.clone(), last.from)))
+        .await
+        .expect("a page");
     assert_eq!(second.iter().map(|it| it.store.clone()).collect::<Vec<_>>(), [None, Some(StoreName::of_default())]);
-    let answer = services.resume(call(), false, users(&["tom"]), None).await.expect("valid");
+    let answer = services.suspensions.resume(call(), false, users(&["tom"]), None).await.expect("valid");
     assert_eq!((answer.ended, &answer.remaining[..]), (1, &second[..1]));
 }
 
@@ -142,7 +148,7 @@ async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<
         keeps_to_scope: true,
         knows_suspensions,
     };
-    services.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
+    services.enforcement.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
 }
 
 /// The next `count` messages that matter here, as text.
@@ -190,7 +196,7 @@ async fn a_point_that_knows_no_suspensions_gets_the_strictest_floor_while_there_
     let held = suspend(&services, "tom").await;
     assert_eq!(told(&mut events, 1).await, [ALL]);
     assert_eq!(told(&mut follow(&services, false, None).await, 2).await, [ALL, "loaded"]);
-    services.write_schema(call(), format!("{SCHEMA} definition folder {{}}")).await.expect("valid");
+    services.schemas.write_schema(call(), format!("{SCHEMA} definition folder {{}}")).await.expect("valid");
     assert_eq!(told(&mut events, 1).await, ["floors document folder group user"]);
     resume(&services, "tom").await;
     assert_eq!(told(&mut events, 1).await, ["floors"]);

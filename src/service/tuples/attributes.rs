@@ -100,19 +100,6 @@ pub(super) fn check_sets(
     }))
 }
 
-/// Refuses a value among the relationships that come with a question: no request overrules what is stored.
-pub(crate) fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
-    if attribute(schema, key).is_none() {
-        return Ok(());
-    }
-    let message = format!(
-        "`{key}` is the value of an attribute, which cannot come with a question; store it, or let the permission read \
-         `context.{}`",
-        key.relation
-    );
-    Err(Error::new(ErrorCode::InvalidArgument, message).with("relationship", key))
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -130,7 +117,7 @@ mod tests {
     async fn start() -> (Arc<TestNode>, Arc<Services>) {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::ATTRIBUTES);
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         (node, services)
     }
 
@@ -145,7 +132,7 @@ mod tests {
     }
 
     async fn stored(services: &Services) -> Vec<String> {
-        let view = services.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
+        let view = services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
         let mut all = Vec::new();
         let read = view.tuples().scan(&TupleFilter::default(), None, &mut |row| {
             all.push(row.tuple.key.to_string());
@@ -158,11 +145,15 @@ mod tests {
     #[tokio::test]
     async fn a_value_replaces_whatever_else_stands_there() {
         let (_, services) = start().await;
-        services.write_schema(call(), SCHEMA.replace("level: int", "level: set<int>")).await.expect("valid");
-        services.write_tuples(call(), request(&["doc:a#level@int:1", "doc:a#level@int:2"])).await.expect("a set");
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("a set can become single");
+        services.schemas.write_schema(call(), SCHEMA.replace("level: int", "level: set<int>")).await.expect("valid");
+        services
+            .tuples
+            .write_tuples(call(), request(&["doc:a#level@int:1", "doc:a#level@int:2"]))
+            .await
+            .expect("a set");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("a set can become single");
         let others = ["doc:a#tags@int:1", "doc:a#tags@int:2", "doc:b#level@int:1"];
-        services.write_tuples(call(), request(&others)).await.expect("valid");
+        services.tuples.write_tuples(call(), request(&others)).await.expect("valid");
         let steps: [(&[&str], &str); 4] = [
             (&["doc:a#level@int:2"], "doc:a#level@int:2"),
             (&["+doc:a#level@int:3"], "doc:a#level@int:3"),
@@ -170,25 +161,25 @@ mod tests {
             (&["doc:a#level@int:5", "-doc:a#level@int:4"], "doc:a#level@int:5"),
         ];
         for (texts, left) in steps {
-            services.write_tuples(call(), request(texts)).await.expect("valid");
+            services.tuples.write_tuples(call(), request(texts)).await.expect("valid");
             assert_eq!(stored(&services).await, [&[left][..], &others].concat(), "{texts:?}");
         }
-        let again = services.write_tuples(call(), request(&["+doc:a#level@int:5"])).await;
+        let again = services.tuples.write_tuples(call(), request(&["+doc:a#level@int:5"])).await;
         assert_eq!(again.expect_err("it exists").code, ErrorCode::AlreadyExists);
-        let both = services.write_tuples(call(), request(&["doc:a#level@int:6", "+doc:a#level@int:7"])).await;
+        let both = services.tuples.write_tuples(call(), request(&["doc:a#level@int:6", "+doc:a#level@int:7"])).await;
         assert!(both.expect_err("two values").message.contains("`int:6` and `int:7`"));
     }
 
     #[tokio::test]
     async fn a_precondition_sees_the_value_before() {
         let (_, services) = start().await;
-        services.write_tuples(call(), request(&["doc:a#level@int:1"])).await.expect("valid");
+        services.tuples.write_tuples(call(), request(&["doc:a#level@int:1"])).await.expect("valid");
         let subject = Some(SubjectFilter::exactly(&key("doc:a#level@int:1").subject));
         let filter = TupleFilter { subject, ..TupleFilter::default() };
         let preconditions = vec![Precondition { kind: PreconditionKind::MustMatch, filter }];
         let swap = |text: &str| WriteTuples { preconditions: preconditions.clone(), ..request(&[text]) };
-        services.write_tuples(call(), swap("doc:a#level@int:2")).await.expect("it was 1");
-        let late = services.write_tuples(call(), swap("doc:a#level@int:3")).await;
+        services.tuples.write_tuples(call(), swap("doc:a#level@int:2")).await.expect("it was 1");
+        let late = services.tuples.write_tuples(call(), swap("doc:a#level@int:3")).await;
         assert_eq!(late.expect_err("it is 2").code, ErrorCode::PreconditionFailed);
         assert_eq!(stored(&services).await, ["doc:a#level@int:2"]);
     }
@@ -196,9 +187,9 @@ mod tests {
     #[tokio::test]
     async fn a_write_is_marked_by_the_schema_under_which_it_is_applied() {
         let (node, services) = start().await;
-        services.write_tuples(call(), request(&["doc:a#level@int:1"])).await.expect("valid");
+        services.tuples.write_tuples(call(), request(&["doc:a#level@int:1"])).await.expect("valid");
         node.others.lock().push_back(schema_change(&node, &SCHEMA.replace("level: int", "level: set<int>")));
-        services.write_tuples(call(), request(&["doc:a#level@int:2"])).await.expect("valid");
+        services.tuples.write_tuples(call(), request(&["doc:a#level@int:2"])).await.expect("valid");
         assert_eq!(stored(&services).await, ["doc:a#level@int:1", "doc:a#level@int:2"]);
     }
 
@@ -206,11 +197,12 @@ mod tests {
     async fn a_set_does_not_grow_beyond_its_limit() {
         let (_, services) = start().await;
         let full: Vec<String> = (0..limits::VALUES_PER_SET).map(|n| format!("doc:a#tags@int:{n}")).collect();
-        services.write_tuples(call(), request(&full)).await.expect("as many as may be");
-        services.write_tuples(call(), request(&["doc:a#tags@int:0"])).await.expect("it is there already");
-        let more = services.write_tuples(call(), request(&["doc:a#tags@int:-1"])).await;
+        services.tuples.write_tuples(call(), request(&full)).await.expect("as many as may be");
+        services.tuples.write_tuples(call(), request(&["doc:a#tags@int:0"])).await.expect("it is there already");
+        let more = services.tuples.write_tuples(call(), request(&["doc:a#tags@int:-1"])).await;
         assert!(more.expect_err("one too many").message.contains("more than 100 values"));
         services
+            .tuples
             .write_tuples(call(), request(&["doc:a#tags@int:-1", "-doc:a#tags@int:0"]))
             .await
             .expect("in its place");
@@ -219,9 +211,11 @@ mod tests {
     #[tokio::test]
     async fn no_value_comes_with_a_question() {
         let (_, services) = start().await;
-        let read_context = services.read_context(call(), Requirement::FullyConsistent).await.expect("there");
+        let read_context = services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there");
         let sent = [update(UpdateKind::Touch, "doc:a#level@int:9").tuple];
-        let Err(error) = services.with_contextual(call(), read_context, &sent).await else { panic!("it was taken") };
+        let Err(error) = services.backend.with_contextual(call(), read_context, &sent).await else {
+            panic!("it was taken")
+        };
         assert!(error.message.contains("`context.level`"), "{error}");
     }
 
@@ -229,7 +223,7 @@ mod tests {
     async fn nothing_of_attributes_gets_into_the_log_below_their_level() {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::WRITE_TIMES);
-        let error = services.write_schema(call(), SCHEMA.to_owned()).await.expect_err("too early");
+        let error = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect_err("too early");
         assert!(error.message.contains("`use attributes` needs feature level 9"), "{error}");
         let write = quorate_raft::WriteTuples {
             store: call().store,
@@ -242,6 +236,6 @@ mod tests {
         let refused = Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::WRITE_TIMES });
         assert_eq!(node.apply(CommandBody::WriteTuples(write)).outcome, refused);
         node.raise(FeatureLevel::ATTRIBUTES);
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("now it can");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("now it can");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Precondition, TupleFilter, TupleKey, limits};
 use quorate_raft::{
@@ -9,11 +10,11 @@ use quorate_raft::{
 };
 
 use super::prescan::FilterDeletion;
-use super::validation;
+use super::{TupleService, validation};
+use crate::backend::{Precheck, keyed};
 use crate::cursor::{Cursor, Digest, StreamPosition};
-use crate::idempotency::{Precheck, keyed};
 use crate::request_digest::{PagedRead, RepeatableWrite};
-use crate::{Call, Services, WriteReceipt};
+use crate::{Call, WriteReceipt};
 
 /// How often a deletion is judged at most, if the matches of its filters keep changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -54,31 +55,35 @@ pub struct DeleteAnswer {
     pub replayed: bool,
 }
 
-impl Services {
+impl TupleService {
     /// Removes tuples.
-    pub async fn delete_tuples(&self, call: Call, request: DeleteTuples) -> Result<DeleteAnswer, Error> {
-        check_shape(&request)?;
-        let digest = cursor_digest(call, &request);
-        let after = match &request.cursor {
-            None => None,
-            Some(token) => {
-                let cursor = Cursor::decode(token)?;
-                cursor.belongs(self.lineage()?, digest)?;
-                cursor.after.deletion()?
-            }
-        };
-        let DeleteTuples { filter, preconditions, limit, allow_partial, cursor, metadata_json, key } = &request;
-        let limit = *limit;
-        let allow_partial = *allow_partial;
-        let cursor = cursor.as_deref();
-        let asked = RepeatableWrite::Deletion { filter, preconditions, limit, allow_partial, metadata_json, cursor };
-        let keyed = keyed(key.clone(), asked);
-        let (WriteReceipt { zookie, replayed }, deleted) = self.propose_delete(call, &request, after, keyed).await?;
-        let DeletionResult { count, partial, last } = deleted;
-        let partial = partial || (limit > 0 && count == limit as u64);
-        let place = last.map_or(StreamPosition::Deletion, StreamPosition::Tuple);
-        let cursor = (partial && limit > 0 && allow_partial).then(|| Cursor::after(zookie, digest, place).encode());
-        Ok(DeleteAnswer { zookie, count, partial, cursor, replayed })
+    pub fn delete_tuples(&self, call: Call, request: DeleteTuples) -> BoxFuture<'_, Result<DeleteAnswer, Error>> {
+        Box::pin(async move {
+            check_shape(&request)?;
+            let digest = cursor_digest(call, &request);
+            let after = match &request.cursor {
+                None => None,
+                Some(token) => {
+                    let cursor = Cursor::decode(token)?;
+                    cursor.belongs(self.backend.lineage()?, digest)?;
+                    cursor.after.deletion()?
+                }
+            };
+            let DeleteTuples { filter, preconditions, limit, allow_partial, cursor, metadata_json, key } = &request;
+            let limit = *limit;
+            let allow_partial = *allow_partial;
+            let cursor = cursor.as_deref();
+            let asked =
+                RepeatableWrite::Deletion { filter, preconditions, limit, allow_partial, metadata_json, cursor };
+            let keyed = keyed(key.clone(), asked);
+            let (WriteReceipt { zookie, replayed }, deleted) =
+                self.propose_delete(call, &request, after, keyed).await?;
+            let DeletionResult { count, partial, last } = deleted;
+            let partial = partial || (limit > 0 && count == limit as u64);
+            let place = last.map_or(StreamPosition::Deletion, StreamPosition::Tuple);
+            let cursor = (partial && limit > 0 && allow_partial).then(|| Cursor::after(zookie, digest, place).encode());
+            Ok(DeleteAnswer { zookie, count, partial, cursor, replayed })
+        })
     }
 
     /// Judges and proposes a deletion that begins after `after`.
@@ -91,7 +96,8 @@ impl Services {
     ) -> Result<(WriteReceipt, DeletionResult), Error> {
         let may_stop = request.limit > 0 && request.allow_partial;
         // A cursor with a position comes from a cluster at this level, though this node may not have applied that yet.
-        let in_steps = may_stop && (after.is_some() || self.views()?.level() >= FeatureLevel::DELETION_IN_STEPS);
+        let in_steps =
+            may_stop && (after.is_some() || self.backend.views()?.level() >= FeatureLevel::DELETION_IN_STEPS);
         let limit = if request.limit == 0 { limits::DELETES_PER_ENTRY } else { request.limit };
         let mut requirement = Requirement::MinimizeLatency;
         for _ in 0..ATTEMPTS {
@@ -131,9 +137,9 @@ impl Services {
                 Prescanned { change, found }
             };
             let ProposalResult { revision, repeated, outcome } =
-                self.settle(call, keyed.as_ref(), judged, delete).await?;
+                self.backend.settle(call, keyed.as_ref(), judged, delete).await?;
             match outcome {
-                Ok(deleted) => return Ok((self.written(call.store, revision, repeated)?, deleted)),
+                Ok(deleted) => return Ok((self.backend.written(call.store, revision, repeated)?, deleted)),
                 Err(DeleteRefusal::Outdated) => requirement = Requirement::FullyConsistent,
                 Err(DeleteRefusal::Owned { relation, source }) => return Err(validation::owned(&relation, &source)),
                 Err(DeleteRefusal::PreconditionFailed { position }) => {
@@ -156,9 +162,10 @@ impl Services {
         let mut refused = Ok(());
         // This node may lag: only the latest schema refuses for good.
         for requirement in [Requirement::MinimizeLatency, Requirement::FullyConsistent] {
-            let read_context = self.read_context(call, requirement).await?;
+            let read_context = self.backend.read_context(call, requirement).await?;
             let shared = Arc::clone(&shared);
             refused = self
+                .backend
                 .pool
                 .run(call.deadline, move || {
                     let ready = read_context.schema()?;

@@ -2,9 +2,10 @@
 
 pub(super) mod attributes;
 mod delete;
+mod export;
 #[cfg(test)]
 mod fuzz;
-mod import_export;
+mod import;
 mod pages;
 pub(super) mod prescan;
 mod read;
@@ -13,8 +14,32 @@ mod tests;
 pub(super) mod validation;
 mod write;
 
+use std::sync::Arc;
+
 pub use delete::{DeleteAnswer, DeleteTuples};
-pub use import_export::{ExportPage, ExportStream, ExportTuples};
+pub use export::{ExportPage, ExportStream, ExportTuples};
+use quorate_core::model::limits;
 pub(super) use read::scope;
 pub use read::{ReadTuples, TupleStream, TupleWithCursor};
+use tokio::sync::Semaphore;
 pub use write::WriteTuples;
+
+use crate::backend::Backend;
+
+/// Apply reads this many stored rows in about a millisecond.
+const NEAR_ROWS: usize = 1_000;
+
+/// Writes, deletes, reads, imports and exports tuples.
+pub struct TupleService {
+    backend: Arc<Backend>,
+    /// Stored rows that apply may read for one filter. Larger searches are prescans.
+    pub(crate) near_rows: usize,
+    /// A permit for each running import.
+    imports: Semaphore,
+}
+
+impl TupleService {
+    pub(crate) fn new(backend: &Arc<Backend>) -> Self {
+        Self { backend: Arc::clone(backend), near_rows: NEAR_ROWS, imports: Semaphore::new(limits::CONCURRENT_IMPORTS) }
+    }
+}

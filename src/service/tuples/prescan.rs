@@ -15,8 +15,8 @@ use quorate_raft::{DeleteTuples, FeatureLevel, FilterMatches, PrescanResult};
 use quorate_runtime::clock::monotonic;
 use quorate_storage::store::ReadView;
 
-use super::validation;
-use crate::{Call, Services};
+use super::{TupleService, validation};
+use crate::Call;
 
 /// Tuples that are named for one precondition. One is enough, but some may be deleted before the change is applied.
 const WITNESSES: usize = 8;
@@ -58,7 +58,7 @@ impl FilterDeletion {
     }
 }
 
-impl Services {
+impl TupleService {
     /// Searches for the matches of a change's wide filters, in a state as fresh as `requirement`; `None` if apply
     /// should search for all of them. Refuses a deletion of more than allowed, unless a precondition may refuse it
     /// first.
@@ -71,16 +71,16 @@ impl Services {
     ) -> Result<Option<PrescanResult>, Error> {
         let removal = removal.filter(FilterDeletion::is_wide);
         let none_is_wide = removal.is_none() && !preconditions.iter().any(|condition| is_wide(&condition.filter));
-        if none_is_wide || self.views()?.level() < FeatureLevel::JUDGED_CHANGES {
+        if none_is_wide || self.backend.views()?.level() < FeatureLevel::JUDGED_CHANGES {
             return Ok(None);
         }
-        let view = self.read_context(call, requirement).await?.view;
+        let view = self.backend.read_context(call, requirement).await?.view;
         // What has expired by this time has also expired for apply.
-        let now = self.views()?.log_time();
+        let now = self.backend.views()?.log_time();
         let near_rows = self.near_rows;
         let until = call.deadline;
         let preconditions: Arc<[Precondition]> = preconditions.into();
-        let changes = self.changes()?;
+        let changes = self.backend.changes()?;
         let look = move || {
             let search = Search { view: view.as_ref(), now, near_rows, until };
             let condition = |condition: &Precondition| {
@@ -101,7 +101,7 @@ impl Services {
             let at = moved_on(&*changes, call.store, view.revision(), &filters, until);
             Ok(Some(PrescanResult { at, conditions, removed }))
         };
-        self.pool.run(call.deadline, look).await
+        self.backend.pool.run(call.deadline, look).await
     }
 }
 
@@ -271,7 +271,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, limits, update};
-    use crate::{DeleteTuples, WriteTuples};
+    use crate::{DeleteTuples, Services, WriteTuples};
 
     fn owners() -> TupleFilter {
         let resource_type = TypeName::new("document").ok();
@@ -299,14 +299,15 @@ mod tests {
     async fn of_long_names_a_few_are_enough() {
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         node.raise(FeatureLevel::JUDGED_CHANGES);
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let long = "d".repeat(1000);
         let mut names = vec!["document:a#viewer@user:u".to_owned(), "document:b#viewer@user:u".to_owned()];
         names.extend((0..WITNESSES).map(|number| format!("document:{long}{number}#owner@user:u")));
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        services.write_tuples(call(), write(UpdateKind::Touch, &names)).await.expect("valid");
+        services.tuples.write_tuples(call(), write(UpdateKind::Touch, &names)).await.expect("valid");
         let condition = Precondition { kind: PreconditionKind::MustMatch, filter: owners() };
-        let found = services.look(call(), Requirement::FullyConsistent, &[condition], None).await.expect("readable");
+        let found =
+            services.tuples.look(call(), Requirement::FullyConsistent, &[condition], None).await.expect("readable");
         let found = found.expect("apply would have to pass two rows").conditions.remove(0).expect("it is wide");
         assert_eq!((found.keys.len(), found.all), (2, false));
     }
@@ -316,9 +317,9 @@ mod tests {
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         node.raise(FeatureLevel::JUDGED_CHANGES);
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let owned = ["document:a#owner@user:u", "document:b#owner@user:u", "document:c#owner@user:u"];
-        services.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
+        services.tuples.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
         let delete = |key: Option<&str>| DeleteTuples {
             filter: owners(),
             preconditions: Vec::new(),
@@ -329,18 +330,18 @@ mod tests {
             key: key.map(|key| IdempotencyKey::new(key).expect("valid")),
         };
         let before = node.applied();
-        let error = services.delete_tuples(call(), delete(None)).await.expect_err("there are three");
+        let error = services.tuples.delete_tuples(call(), delete(None)).await.expect_err("there are three");
         assert_eq!((error.code, node.applied()), (ErrorCode::TooManyDeletes, before));
-        services.write_tuples(call(), write(Delete, &owned[..1])).await.expect("valid");
-        let deleted = services.delete_tuples(call(), delete(Some("k"))).await.expect("there are two");
+        services.tuples.write_tuples(call(), write(Delete, &owned[..1])).await.expect("valid");
+        let deleted = services.tuples.delete_tuples(call(), delete(Some("k"))).await.expect("there are two");
         assert_eq!(deleted.count, 2);
-        services.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
-        let again = services.delete_tuples(call(), delete(Some("k"))).await.expect("it took effect before");
+        services.tuples.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
+        let again = services.tuples.delete_tuples(call(), delete(Some("k"))).await.expect("it took effect before");
         assert!(again.replayed && again.zookie == deleted.zookie);
 
         let condition = Precondition { kind: PreconditionKind::MustNotMatch, filter: owners() };
         let guarded = DeleteTuples { preconditions: vec![condition], ..delete(None) };
-        let error = services.delete_tuples(call(), guarded).await.expect_err("there are three");
+        let error = services.tuples.delete_tuples(call(), guarded).await.expect_err("there are three");
         assert_eq!(error.code, ErrorCode::PreconditionFailed, "that is judged first");
     }
 
@@ -350,18 +351,18 @@ mod tests {
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         node.raise(FeatureLevel::JUDGED_CHANGES);
-        let schema = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
+        let schema = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
         let viewers = ["document:a#viewer@user:u", "document:b#viewer@user:u", "document:c#viewer@user:u"];
-        services.write_tuples(call(), write(Touch, &viewers)).await.expect("valid");
+        services.tuples.write_tuples(call(), write(Touch, &viewers)).await.expect("valid");
         let condition = |kind| Precondition { kind, filter: owners() };
-        let found = services.look(call(), Requirement::FullyConsistent, &[condition(MustMatch)], None).await;
+        let found = services.tuples.look(call(), Requirement::FullyConsistent, &[condition(MustMatch)], None).await;
         let found = found.expect("readable").expect("apply would have to pass three rows");
         assert_eq!(found.conditions, [Some(FilterMatches { keys: Vec::new(), all: true })]);
 
         let write_if = async |kind| {
             let preconditions = vec![condition(kind)];
             let guarded = WriteTuples { preconditions, ..write(Touch, &["document:d#viewer@user:u"]) };
-            services.write_tuples(call(), guarded).await.map(|_| ()).map_err(|error| error.code)
+            services.tuples.write_tuples(call(), guarded).await.map(|_| ()).map_err(|error| error.code)
         };
         assert_eq!(write_if(MustNotMatch).await, Ok(()));
         let names: Vec<String> = (0..=WITNESSES).map(|number| format!("document:e{number}#owner@user:u")).collect();
@@ -374,7 +375,7 @@ mod tests {
         node.others.lock().push_back(meanwhile(schema, Delete, &owned[WITNESSES..]));
         assert_eq!(write_if(MustMatch).await, Err(ErrorCode::PreconditionFailed));
 
-        services.write_tuples(call(), write(Touch, &["document:f#owner@user:u"])).await.expect("valid");
+        services.tuples.write_tuples(call(), write(Touch, &["document:f#owner@user:u"])).await.expect("valid");
         node.others.lock().push_back(meanwhile(schema, Touch, &["document:a#owner@user:u"]));
         let delete = DeleteTuples {
             filter: owners(),
@@ -385,17 +386,17 @@ mod tests {
             metadata_json: String::new(),
             key: None,
         };
-        let deleted = services.delete_tuples(call(), delete).await.expect("valid");
+        let deleted = services.tuples.delete_tuples(call(), delete).await.expect("valid");
         assert_eq!((deleted.count, deleted.partial), (2, false));
     }
 
     #[tokio::test]
     async fn a_look_holds_until_something_is_written_that_it_is_about() {
         let (node, services) = TestNode::start();
-        let begun = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
+        let begun = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
         let touch = async |text: &str| {
             let updates = vec![update(UpdateKind::Touch, text)];
-            let written = services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await;
+            let written = services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await;
             written.expect("valid").zookie.revision
         };
         let filter = TupleFilter {

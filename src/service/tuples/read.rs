@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::model::{Error, Tuple, TupleFilter, limits};
 use quorate_storage::store::ReadView;
 use tokio::sync::mpsc;
 
 use super::pages::{self, Extent, PAGES_AHEAD, Pager};
-use super::validation;
+use super::{TupleService, validation};
+use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
-use crate::read_context::ReadContext;
 use crate::request_digest::PagedRead;
 use crate::stream_sender::StreamSender;
-use crate::{Call, Consistency, Services};
+use crate::{Call, Consistency};
 
 /// Tuples read from the store at once.
 const PAGE_TUPLES: usize = 500;
@@ -51,44 +52,48 @@ pub struct TupleStream {
     pub pages: mpsc::Receiver<Result<Vec<TupleWithCursor>, Error>>,
 }
 
-impl Services {
+impl TupleService {
     /// Reads tuples, in the order of the store.
-    pub async fn read_tuples(&self, call: Call, request: ReadTuples) -> Result<TupleStream, Error> {
-        validation::check_limit(request.limit, limits::READ_LIMIT)?;
-        validation::check_filter_shape(&request.filter)?;
-        // As in SpiceDB, a cursor is only valid for the same request.
-        let ReadTuples { consistency, filter, limit, cursor: _ } = &request;
-        let digest = Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
-        let cursor = request.cursor.as_deref();
-        let scope = scope(&request.filter);
-        let (read_context, place) = self.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
-        let after = place.map(StreamPosition::tuple).transpose()?;
-        let named_in = read_context.clone();
-        let filter = request.filter.clone();
-        self.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
-        let ReadContext { view, zookie, raised, .. } = read_context;
+    pub fn read_tuples(&self, call: Call, request: ReadTuples) -> BoxFuture<'_, Result<TupleStream, Error>> {
+        Box::pin(async move {
+            validation::check_limit(request.limit, limits::READ_LIMIT)?;
+            validation::check_filter_shape(&request.filter)?;
+            // As in SpiceDB, a cursor is only valid for the same request.
+            let ReadTuples { consistency, filter, limit, cursor: _ } = &request;
+            let digest =
+                Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
+            let cursor = request.cursor.as_deref();
+            let scope = scope(&request.filter);
+            let (read_context, place) =
+                self.backend.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
+            let after = place.map(StreamPosition::tuple).transpose()?;
+            let named_in = read_context.clone();
+            let filter = request.filter.clone();
+            self.backend.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
+            let ReadContext { view, zookie, raised, .. } = read_context;
 
-        let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.stream_terms(call, pages::ADVICE));
-        let limit = if request.limit == 0 { usize::MAX } else { request.limit };
-        let shape = move |tuples: Vec<Tuple>| {
-            let with_cursor = |tuple: Tuple| {
-                let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(tuple.key.clone())).encode();
-                TupleWithCursor { tuple, cursor }
+            let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_terms(call, pages::ADVICE));
+            let limit = if request.limit == 0 { usize::MAX } else { request.limit };
+            let shape = move |tuples: Vec<Tuple>| {
+                let with_cursor = |tuple: Tuple| {
+                    let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(tuple.key.clone())).encode();
+                    TupleWithCursor { tuple, cursor }
+                };
+                tuples.into_iter().map(with_cursor).collect()
             };
-            tuples.into_iter().map(with_cursor).collect()
-        };
-        let pager = self.pager(call, view, request.filter)?;
-        tokio::spawn(pager.run(outlet, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
-        Ok(TupleStream { zookie, raised, pages })
+            let pager = self.pager(call, view, request.filter)?;
+            tokio::spawn(pager.run(outlet, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
+            Ok(TupleStream { zookie, raised, pages })
+        })
     }
 
     pub(super) fn pager(&self, call: Call, view: Arc<dyn ReadView>, filter: TupleFilter) -> Result<Pager, Error> {
         Ok(Pager {
-            pool: self.pool.clone(),
-            page_timeout: self.limits.request_timeout,
+            pool: self.backend.pool.clone(),
+            page_timeout: self.backend.limits.request_timeout,
             view,
             filter: Arc::new(filter),
-            views: Arc::clone(self.views()?),
+            views: Arc::clone(self.backend.views()?),
             at: call.past.at,
         })
     }

@@ -15,7 +15,7 @@ use crate::{Consistency, Services};
 
 async fn with_schema() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     (node, services)
 }
 
@@ -44,7 +44,7 @@ fn read_all() -> ReadTuples {
 }
 
 async fn collect(services: &Services, read: ReadTuples) -> Result<(Zookie, Vec<TupleWithCursor>), Error> {
-    let mut stream = services.read_tuples(call(), read).await?;
+    let mut stream = services.tuples.read_tuples(call(), read).await?;
     let mut rows = Vec::new();
     while let Some(page) = stream.pages.recv().await {
         rows.extend(page?);
@@ -56,7 +56,7 @@ async fn write_documents(services: &Services, count: usize) {
     let all: Vec<_> =
         (0..count).map(|n| update(UpdateKind::Touch, &format!("document:d{n:05}#viewer@user:u"))).collect();
     for part in all.chunks(limits::UPDATES_PER_WRITE) {
-        services.write_tuples(call(), writes(part.to_vec())).await.expect("valid");
+        services.tuples.write_tuples(call(), writes(part.to_vec())).await.expect("valid");
     }
 }
 
@@ -101,7 +101,7 @@ async fn writes_that_need_no_state_to_be_refused() {
     ];
     let before = node.applied();
     for (write, code) in cases {
-        assert_eq!(services.write_tuples(call(), write).await.expect_err("refused").code, code);
+        assert_eq!(services.tuples.write_tuples(call(), write).await.expect_err("refused").code, code);
     }
     assert_eq!(node.applied(), before, "nothing was proposed");
 }
@@ -109,7 +109,7 @@ async fn writes_that_need_no_state_to_be_refused() {
 #[tokio::test]
 async fn writes_that_the_schema_or_the_data_refuse() {
     let (_, services) = with_schema().await;
-    let write = |kind, text| services.write_tuples(call(), writes(vec![update(kind, text)]));
+    let write = |kind, text| services.tuples.write_tuples(call(), writes(vec![update(kind, text)]));
     write(UpdateKind::Create, "document:a#viewer@user:b").await.expect("valid");
     let cases = [
         (UpdateKind::Create, "document:a#viewer@user:b", ErrorCode::AlreadyExists),
@@ -133,18 +133,18 @@ async fn a_failed_precondition_says_which_one() {
     write.preconditions = [PreconditionKind::MustNotMatch, PreconditionKind::MustMatch]
         .map(|kind| Precondition { kind, filter: documents() })
         .to_vec();
-    let error = services.write_tuples(call(), write.clone()).await.expect_err("nothing matches");
+    let error = services.tuples.write_tuples(call(), write.clone()).await.expect_err("nothing matches");
     assert_eq!(error.code, ErrorCode::PreconditionFailed);
     assert!(error.details.contains(&("precondition_operation", "OPERATION_MUST_MATCH".to_owned())), "{error:?}");
     assert!(error.details.contains(&("precondition_resource_type", "document".to_owned())), "{error:?}");
     write.preconditions.pop();
-    services.write_tuples(call(), write).await.expect("nothing matches, as demanded");
+    services.tuples.write_tuples(call(), write).await.expect("nothing matches, as demanded");
 }
 
 #[tokio::test]
 async fn an_empty_write_names_the_present_state() {
     let (node, services) = with_schema().await;
-    let zookie = services.write_tuples(call(), WriteTuples::default()).await.expect("allowed").zookie;
+    let zookie = services.tuples.write_tuples(call(), WriteTuples::default()).await.expect("allowed").zookie;
     assert_eq!(zookie.revision, node.applied());
 }
 
@@ -152,7 +152,7 @@ async fn an_empty_write_names_the_present_state() {
 async fn without_a_schema_no_definition_is_known() {
     let (_, services) = TestNode::start();
     let write = writes(vec![update(UpdateKind::Touch, "document:a#viewer@user:b")]);
-    assert_eq!(services.write_tuples(call(), write).await.expect_err("none").code, ErrorCode::UnknownDefinition);
+    assert_eq!(services.tuples.write_tuples(call(), write).await.expect_err("none").code, ErrorCode::UnknownDefinition);
 }
 
 #[tokio::test]
@@ -161,13 +161,13 @@ async fn a_node_that_lags_behind_the_schema_asks_for_the_latest_before_it_refuse
     *node.lags_at.lock() = Some(node.applied());
     node.apply(schema_change(&node, &SCHEMA.replace("relation owner: user", "relation owner: user | group#member")));
     let write = writes(vec![update(UpdateKind::Touch, "document:a#owner@group:g#member")]);
-    services.write_tuples(call(), write).await.expect("the latest schema allows it");
+    services.tuples.write_tuples(call(), write).await.expect("the latest schema allows it");
     let filter = TupleFilter { resource_type: TypeName::new("folder").ok(), ..TupleFilter::default() };
     let delete = DeleteTuples { filter, ..delete_all() };
-    let error = services.delete_tuples(call(), delete.clone()).await.expect_err("no schema has it");
+    let error = services.tuples.delete_tuples(call(), delete.clone()).await.expect_err("no schema has it");
     assert_eq!(error.code, ErrorCode::UnknownDefinition);
     node.apply(schema_change(&node, &format!("{SCHEMA} definition folder {{}}")));
-    services.delete_tuples(call(), delete).await.expect("the latest schema has it");
+    services.tuples.delete_tuples(call(), delete).await.expect("the latest schema has it");
 }
 
 #[tokio::test]
@@ -176,12 +176,12 @@ async fn a_schema_that_changes_under_a_write_is_judged_anew() {
     let write = writes(vec![update(UpdateKind::Touch, "document:a#viewer@user:b")]);
 
     node.others.lock().push_back(schema_change(&node, &format!("{SCHEMA} definition folder {{}}")));
-    services.write_tuples(call(), write.clone()).await.expect("still valid");
+    services.tuples.write_tuples(call(), write.clone()).await.expect("still valid");
 
     let without_viewers =
         SCHEMA.replace("relation viewer: user | user:* | group#member", "relation viewer: group#member");
     node.others.lock().push_back(schema_change(&node, &without_viewers));
-    let error = services.write_tuples(call(), write.clone()).await.expect_err("no longer valid");
+    let error = services.tuples.write_tuples(call(), write.clone()).await.expect_err("no longer valid");
     assert_eq!(error.code, ErrorCode::InvalidSubjectType);
 }
 
@@ -199,7 +199,7 @@ async fn a_schema_that_never_rests_is_a_conflict() {
         node.others.lock().push_back(change);
     }
     let write = writes(vec![update(UpdateKind::Touch, "document:a#viewer@user:b")]);
-    assert_eq!(services.write_tuples(call(), write).await.expect_err("never rests").code, ErrorCode::Conflict);
+    assert_eq!(services.tuples.write_tuples(call(), write).await.expect_err("never rests").code, ErrorCode::Conflict);
 }
 
 #[tokio::test]
@@ -213,7 +213,7 @@ async fn an_unknown_outcome_stays_apart_from_a_failure() {
     for (failure, code) in cases {
         *node.fails_with.lock() = Some(failure);
         let write = writes(vec![update(UpdateKind::Touch, "document:a#viewer@user:b")]);
-        assert_eq!(services.write_tuples(call(), write).await.expect_err("fails").code, code);
+        assert_eq!(services.tuples.write_tuples(call(), write).await.expect_err("fails").code, code);
     }
 }
 
@@ -237,8 +237,8 @@ const LIMITED_SCHEMA: &str = "
 #[tokio::test]
 async fn what_limits_a_tuple_is_judged_kept_and_replaced() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
-    let write = |update| services.write_tuples(call(), writes(vec![update]));
+    services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
+    let write = |update| services.tuples.write_tuples(call(), writes(vec![update]));
     let far = Some(u64::MAX);
     for (caveat, expires_at) in
         [(None, None), (Some(("tall", r#"{"height":3}"#)), None), (None, far), (Some(("tall", "")), None)]
@@ -266,9 +266,9 @@ async fn what_limits_a_tuple_is_judged_kept_and_replaced() {
 #[tokio::test]
 async fn what_has_expired_is_not_read_and_stands_in_the_way_of_a_create() {
     let (node, services) = TestNode::start();
-    services.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
     let far = u64::MAX - 5;
-    let write = |update| services.write_tuples(call(), writes(vec![update]));
+    let write = |update| services.tuples.write_tuples(call(), writes(vec![update]));
     write(limited(UpdateKind::Create, None, Some(far))).await.expect("allowed");
     assert_eq!(collect(&services, read_all()).await.expect("readable").1.len(), 1);
     // The local clock is far behind.
@@ -282,7 +282,7 @@ async fn what_has_expired_is_not_read_and_stands_in_the_way_of_a_create() {
 }
 
 async fn export(services: &Services, request: ExportTuples) -> Result<Vec<ExportPage>, Error> {
-    let mut stream = services.export_tuples(call(), request).await?.pages;
+    let mut stream = services.tuples.export_tuples(call(), request).await?.pages;
     let mut pages = Vec::new();
     while let Some(page) = stream.recv().await {
         pages.push(page?);
@@ -301,7 +301,7 @@ fn numbered(numbers: std::ops::Range<usize>) -> Vec<Tuple> {
 #[tokio::test]
 async fn an_import_of_one_entry_is_all_or_nothing() {
     let (_, services) = with_schema().await;
-    let import = |stream| services.import_tuples(call(), batches(stream));
+    let import = |stream| services.tuples.import_tuples(call(), batches(stream));
     assert_eq!(import(vec![]).await, Ok(0));
     assert_eq!(import(vec![numbered(0..3), vec![], numbered(3..10)]).await, Ok(10));
     let refused = [
@@ -326,15 +326,17 @@ async fn a_long_import_says_how_far_it_came() {
     let (node, services) = with_schema().await;
     let all = limits::IMPORT_ENTRY_TUPLES + 5;
     let before = node.applied();
-    assert_eq!(services.import_tuples(call(), batches(vec![numbered(0..all)])).await, Ok(all as u64));
+    assert_eq!(services.tuples.import_tuples(call(), batches(vec![numbered(0..all)])).await, Ok(all as u64));
     assert_eq!(node.applied().index(), before.index() + 2, "two entries");
     let clash = vec![numbered(all..2 * all), numbered(0..1)];
-    let error = services.import_tuples(call(), batches(clash)).await.expect_err("exists");
+    let error = services.tuples.import_tuples(call(), batches(clash)).await.expect_err("exists");
     let loaded = limits::IMPORT_ENTRY_TUPLES.to_string();
     assert!(error.details.contains(&("relationships_loaded", loaded.clone())), "{error:?}");
     assert!(error.message.contains(&loaded) && !error.message.contains("nothing was written"), "{error}");
-    let rest =
-        services.import_tuples(call(), batches(vec![numbered(all + limits::IMPORT_ENTRY_TUPLES..2 * all)])).await;
+    let rest = services
+        .tuples
+        .import_tuples(call(), batches(vec![numbered(all + limits::IMPORT_ENTRY_TUPLES..2 * all)]))
+        .await;
     assert_eq!(rest, Ok(5), "it goes on where it stopped");
 }
 
@@ -346,7 +348,7 @@ async fn an_export_goes_on_at_the_same_state_with_the_same_filter() {
     let pages = export(&services, request()).await.expect("valid");
     let sizes: Vec<_> = pages.iter().map(|page| page.tuples.len()).collect();
     assert_eq!(sizes, [3, 3, 1]);
-    services.delete_tuples(call(), delete_all()).await.expect("valid");
+    services.tuples.delete_tuples(call(), delete_all()).await.expect("valid");
     let cursor = Some(pages[0].cursor.clone());
     let rest =
         export(&services, ExportTuples { cursor: cursor.clone(), page_tuples: 2, ..request() }).await.expect("valid");
@@ -372,25 +374,25 @@ async fn a_delete_stops_at_its_limit_only_where_that_is_allowed() {
     let (_, services) = with_schema().await;
     write_documents(&services, 5).await;
     let limited = |limit, allow_partial| DeleteTuples { limit, allow_partial, ..delete_all() };
-    let error = services.delete_tuples(call(), limited(4, false)).await.expect_err("5 match");
+    let error = services.tuples.delete_tuples(call(), limited(4, false)).await.expect_err("5 match");
     assert_eq!(error.code, ErrorCode::TooManyDeletes);
     let over = limits::READ_LIMIT + 1;
     assert_eq!(
-        services.delete_tuples(call(), limited(over, true)).await.expect_err("over").code,
+        services.tuples.delete_tuples(call(), limited(over, true)).await.expect_err("over").code,
         ErrorCode::LimitTooLarge
     );
     for (expected, partial) in [(2, true), (2, true), (1, false), (0, false)] {
-        let answer = services.delete_tuples(call(), limited(2, true)).await.expect("valid");
+        let answer = services.tuples.delete_tuples(call(), limited(2, true)).await.expect("valid");
         assert_eq!((answer.count, answer.partial), (expected, partial));
     }
     // As in SpiceDB, if exactly as many matched as the limit allows, there may be more.
     write_documents(&services, 2).await;
     for expected in [(2, true), (0, false)] {
-        let answer = services.delete_tuples(call(), limited(2, false)).await.expect("valid");
+        let answer = services.tuples.delete_tuples(call(), limited(2, false)).await.expect("valid");
         assert_eq!((answer.count, answer.partial), expected);
     }
     let empty = DeleteTuples { filter: TupleFilter::default(), ..delete_all() };
-    assert_eq!(services.delete_tuples(call(), empty).await.expect_err("empty").code, ErrorCode::InvalidFilter);
+    assert_eq!(services.tuples.delete_tuples(call(), empty).await.expect_err("empty").code, ErrorCode::InvalidFilter);
 }
 
 #[tokio::test]
@@ -399,7 +401,7 @@ async fn a_deletion_in_steps_goes_on_behind_what_it_removed() {
     write_documents(&services, 9).await;
     let step = async |cursor| {
         let request = DeleteTuples { limit: 2, allow_partial: true, cursor, ..delete_all() };
-        let answer = services.delete_tuples(call(), request).await.expect("valid");
+        let answer = services.tuples.delete_tuples(call(), request).await.expect("valid");
         (answer.count, answer.partial, answer.cursor)
     };
     let (_, _, of_before) = step(None).await;
@@ -420,17 +422,20 @@ async fn a_deletion_in_steps_goes_on_behind_what_it_removed() {
     assert_eq!((removed, left.len()), (6, 1));
     assert_eq!(left[0].tuple.key.resource.object_id.as_str(), "d00000", "it was written where nobody looks any more");
     let of_read = DeleteTuples { limit: 2, allow_partial: true, cursor: Some(left[0].cursor.clone()), ..delete_all() };
-    assert_eq!(services.delete_tuples(call(), of_read).await.expect_err("foreign").code, ErrorCode::InvalidCursor);
+    assert_eq!(
+        services.tuples.delete_tuples(call(), of_read).await.expect_err("foreign").code,
+        ErrorCode::InvalidCursor
+    );
 }
 
 #[tokio::test]
 async fn a_long_read_is_one_state_in_many_pages() {
     let (_, services) = with_schema().await;
     write_documents(&services, 1234).await;
-    let mut stream = services.read_tuples(call(), read_all()).await.expect("valid");
+    let mut stream = services.tuples.read_tuples(call(), read_all()).await.expect("valid");
     let first = stream.pages.recv().await.expect("a page").expect("readable");
     assert!(first.len() < 1234, "not all at once");
-    services.delete_tuples(call(), delete_all()).await.expect("valid");
+    services.tuples.delete_tuples(call(), delete_all()).await.expect("valid");
     let mut found: Vec<String> = first.into_iter().map(|row| row.tuple.key.to_string()).collect();
     while let Some(page) = stream.pages.recv().await {
         found.extend(page.expect("readable").into_iter().map(|row| row.tuple.key.to_string()));
@@ -446,7 +451,7 @@ async fn a_cursor_goes_on_at_the_same_state() {
     write_documents(&services, 7).await;
     let (zookie, mut rows) = collect(&services, ReadTuples { limit: 3, ..read_all() }).await.expect("valid");
     assert_eq!(rows.len(), 3);
-    services.delete_tuples(call(), delete_all()).await.expect("valid");
+    services.tuples.delete_tuples(call(), delete_all()).await.expect("valid");
     loop {
         let cursor = rows.last().map(|row| row.cursor.clone());
         let (at, more) = collect(&services, ReadTuples { limit: 3, cursor, ..read_all() }).await.expect("valid");

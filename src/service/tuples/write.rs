@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use foldhash::{HashSet, HashSetExt as _};
+use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{
     Effect, Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind,
@@ -16,12 +17,11 @@ use quorate_raft::{Prescanned, ProposalResult, WriteRefusal};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::metadata_of;
 
-use super::{attributes, validation};
-use crate::idempotency::{Precheck, keyed};
-use crate::read_context::ReadContext;
+use super::{TupleService, attributes, validation};
+use crate::backend::{Precheck, ReadContext, keyed};
 use crate::request_digest::RepeatableWrite;
 use crate::schema_cache::ReadySchema;
-use crate::{Call, Services, WriteReceipt};
+use crate::{Call, WriteReceipt};
 
 /// How often a write is judged at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -57,16 +57,18 @@ fn before_proposal(mut error: Error) -> Error {
     error
 }
 
-impl Services {
+impl TupleService {
     /// Changes tuples. The zookie names the state that has all of the changes.
-    pub async fn write_tuples(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
-        check_shape(&request)?;
-        if request.updates.is_empty() && request.preconditions.is_empty() && request.key.is_none() {
-            // Nothing to write, to judge or to remember: the present state satisfies the request.
-            let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-            return Ok(WriteReceipt { zookie: read_context.zookie, replayed: false });
-        }
-        self.propose_write(call, request).await
+    pub fn write_tuples(&self, call: Call, request: WriteTuples) -> BoxFuture<'_, Result<WriteReceipt, Error>> {
+        Box::pin(async move {
+            check_shape(&request)?;
+            if request.updates.is_empty() && request.preconditions.is_empty() && request.key.is_none() {
+                // Nothing to write, to judge or to remember: the present state satisfies the request.
+                let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+                return Ok(WriteReceipt { zookie: read_context.zookie, replayed: false });
+            }
+            self.propose_write(call, request).await
+        })
     }
 
     /// Judges and proposes a write whose shape was checked.
@@ -75,7 +77,7 @@ impl Services {
         let keyed = keyed(key.clone(), RepeatableWrite::Tuples { updates, preconditions, metadata_json });
         // Clients of OpenFGA read when a relationship was written. A repeated write has another time, but the same digest.
         let metadata_json = if call.language == Language::Openfga && metadata_json.is_empty() {
-            metadata_of(self.views()?.now())
+            metadata_of(self.backend.views()?.now())
         } else {
             metadata_json.clone()
         };
@@ -102,9 +104,9 @@ impl Services {
                 Prescanned { change, found }
             };
             let ProposalResult { revision, repeated, outcome } =
-                self.settle(call, keyed.as_ref(), judged, write).await?;
+                self.backend.settle(call, keyed.as_ref(), judged, write).await?;
             match outcome {
-                Ok(()) => return self.written(call.store, revision, repeated),
+                Ok(()) => return self.backend.written(call.store, revision, repeated),
                 Err(WriteRefusal::SchemaChanged { current }) => {
                     requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
                 }
@@ -142,10 +144,10 @@ impl Services {
         requirement: Requirement,
         request: &Arc<WriteTuples>,
     ) -> Result<Precheck<Judgement>, Error> {
-        let read_context = self.read_context(call, requirement).await?;
+        let read_context = self.backend.read_context(call, requirement).await?;
         // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
         if request.updates.len() + request.preconditions.len() <= AT_ONCE
-            && self.pool.has_time()
+            && self.backend.pool.has_time()
             && !Mutant::JudgedAtPropose.is_on()
             && let Some(ready) = read_context.in_force_alone()
             && let Some(schema_revision) = read_context.judged_by(ready.revision)
@@ -155,7 +157,8 @@ impl Services {
             return Ok(Precheck::InOrder(Judgement { schema_revision, ready }));
         }
         let request = Arc::clone(request);
-        self.pool
+        self.backend
+            .pool
             .run(call.deadline, move || {
                 let ready = read_context.in_force()?;
                 let Some(schema_revision) = read_context.judged_by(ready.revision) else {

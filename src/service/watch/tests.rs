@@ -12,18 +12,18 @@ fn from(start: WatchStart) -> Watch {
 
 async fn write(services: &Services, text: &str) -> Zookie {
     let updates = vec![update(UpdateKind::Touch, text)];
-    services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid").zookie
+    services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid").zookie
 }
 
 #[tokio::test]
 async fn more_transactions_than_are_read_at_once_are_all_told_in_order() {
     let (_, services) = TestNode::start();
-    let start = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
+    let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
     let count = 2 * TRANSACTIONS_AT_ONCE + 3;
     for n in 0..count {
         write(&services, &format!("document:d{n}#viewer@user:b")).await;
     }
-    let mut events = services.watch(call(), from(WatchStart::After(start.encode()))).await.expect("begins");
+    let mut events = services.watches.watch(call(), from(WatchStart::After(start.encode()))).await.expect("begins");
     let mut last = start.revision;
     for n in 0..count {
         let event = events.recv().await.expect("goes on").expect("no error");
@@ -37,12 +37,13 @@ async fn more_transactions_than_are_read_at_once_are_all_told_in_order() {
 #[tokio::test]
 async fn a_reader_that_takes_nothing_is_told_and_can_go_on() {
     let (_, services) = TestNode::start_impatient();
-    let start = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let count = 2 * MESSAGES_AHEAD;
     for n in 0..count {
         write(&services, &format!("document:d{n}#viewer@user:b")).await;
     }
-    let mut events = services.watch(call(), from(WatchStart::After(start.zookie.encode()))).await.expect("begins");
+    let mut events =
+        services.watches.watch(call(), from(WatchStart::After(start.zookie.encode()))).await.expect("begins");
     while !events.is_closed() {
         tokio::task::yield_now().await;
     }
@@ -57,7 +58,7 @@ async fn a_reader_that_takes_nothing_is_told_and_can_go_on() {
     assert_eq!(error.code, ErrorCode::ResourceExhausted);
     assert_eq!(events.recv().await, None);
     let resumed = WatchStart::After(told.last().expect("some were told").encode());
-    let mut events = services.watch(call(), from(resumed)).await.expect("goes on");
+    let mut events = services.watches.watch(call(), from(resumed)).await.expect("goes on");
     for _ in told.len()..count {
         events.recv().await.expect("goes on").expect("no error");
     }
@@ -66,10 +67,10 @@ async fn a_reader_that_takes_nothing_is_told_and_can_go_on() {
 #[tokio::test]
 async fn checkpoints_go_on_while_nothing_changes() {
     let (_, services) = TestNode::start();
-    let start = services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
+    let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
     let kinds = WatchKinds { schema: false, checkpoints: true };
     let watch = Watch { kinds, ..from(WatchStart::After(start.encode())) };
-    let mut events = services.watch(call(), watch).await.expect("begins");
+    let mut events = services.watches.watch(call(), watch).await.expect("begins");
     for _ in 0..2 {
         let event = events.recv().await.expect("goes on").expect("no error");
         assert_eq!(event, WatchEvent::Checkpoint { zookie: start });
@@ -79,7 +80,7 @@ async fn checkpoints_go_on_while_nothing_changes() {
 #[tokio::test]
 async fn types_and_filters_leave_what_is_of_both() {
     let (_, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let of_user = |name: &str| TupleFilter {
         subject: Some(SubjectFilter::exactly(&key(&format!("group:g#member@user:{name}")).subject)),
         ..TupleFilter::default()
@@ -92,7 +93,7 @@ async fn types_and_filters_leave_what_is_of_both() {
         filters: vec![of_user("b"), of_user("c")],
         ..from(WatchStart::Snapshot)
     };
-    let mut events = services.watch(call(), watch).await.expect("begins");
+    let mut events = services.watches.watch(call(), watch).await.expect("begins");
     let mut told = Vec::new();
     while let WatchEvent::Snapshot { updates } = events.recv().await.expect("goes on").expect("no error") {
         told.extend(updates.iter().map(|update| update.tuple.key.to_string()));
@@ -109,9 +110,9 @@ async fn types_and_filters_leave_what_is_of_both() {
 #[tokio::test]
 async fn a_watch_ends_when_its_reader_has_gone() {
     let (node, services) = TestNode::start();
-    services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let before = Arc::strong_count(&node);
-    let events = services.watch(call(), from(WatchStart::Now)).await.expect("begins");
+    let events = services.watches.watch(call(), from(WatchStart::Now)).await.expect("begins");
     assert!(Arc::strong_count(&node) > before, "a watcher holds on to its node");
     drop(events);
     while Arc::strong_count(&node) > before {

@@ -36,7 +36,7 @@ impl Connectors {
         let binding = binding(request);
         let call = call(&self.services, request).await?;
         if binding.types().is_some() {
-            match self.services.list_sources(call, Some(source.clone())).await {
+            match self.services.sources.list_sources(call, Some(source.clone())).await {
                 Ok(found) => binding.require_all(found.iter().flat_map(owned_types)).map_err(to_status)?,
                 // The call itself creates it, or fails.
                 Err(error) if error.code == ErrorCode::UnknownSource => {}
@@ -77,7 +77,7 @@ impl ConnectorService for Connectors {
             json!({ "source": source.as_str(), "relations": relations })
         });
         binding.require_all(relations.iter().map(|relation| &relation.object_type)).map_err(to_status)?;
-        let done = self.services.register_source(call, source, relations).await.map_err(to_status)?;
+        let done = self.services.sources.register_source(call, source, relations).await.map_err(to_status)?;
         Ok(Response::new(wire::RegisterSourceResponse { created: done.created, changed: done.changed }))
     }
 
@@ -88,7 +88,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let keep = request.into_inner().keep_relationships;
         note_what(|| json!({ "source": source.as_str(), "keep_relationships": keep }));
-        let removed = self.services.remove_source(call, source, keep).await.map_err(to_status)?;
+        let removed = self.services.sources.remove_source(call, source, keep).await.map_err(to_status)?;
         note_answer(|| json!({ "rows": removed.rows, "done": removed.done }));
         let done = removed.done;
         let removed_rows = removed.rows;
@@ -107,7 +107,7 @@ impl ConnectorService for Connectors {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request);
         let is_named = only.is_some();
-        let mut sources = self.services.list_sources(call, only).await.map_err(to_status)?;
+        let mut sources = self.services.sources.list_sources(call, only).await.map_err(to_status)?;
         if is_named {
             binding.require_all(sources.iter().flat_map(owned_types)).map_err(to_status)?;
         }
@@ -125,7 +125,7 @@ impl ConnectorService for Connectors {
         let wire::WaitForSourceRequest { source, version, position_only } = request.into_inner();
         let source = SourceName::new(&source).map_err(|error| to_status(error.into()))?;
         let wait = WaitForSource { source, version, position_only };
-        let zookie = self.services.wait_for_source(call, wait).await.map_err(to_status)?;
+        let zookie = self.services.sources.wait_for_source(call, wait).await.map_err(to_status)?;
         Ok(Response::new(wire::WaitForSourceResponse { zookie: zookie.encode() }))
     }
 
@@ -136,7 +136,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let open = convert::to_open(call.language, source, request.into_inner()).map_err(to_status)?;
         note_what(|| json!({ "source": open.source.as_str(), "holder": open.holder, "take_over": open.take_over }));
-        let opened = self.services.open_source(call, open).await.map_err(to_status)?;
+        let opened = self.services.sources.open_source(call, open).await.map_err(to_status)?;
         Ok(Response::new(convert::from_opened(opened)))
     }
 
@@ -148,7 +148,7 @@ impl ConnectorService for Connectors {
         let wire::ReleaseSourceRequest { source: _, epoch, holder } = request.into_inner();
         note_what(|| json!({ "source": source.as_str(), "holder": holder }));
         let session = convert::to_session(epoch, holder);
-        let released = self.services.release_source(call, source, session).await.map_err(to_status)?;
+        let released = self.services.sources.release_source(call, source, session).await.map_err(to_status)?;
         Ok(Response::new(wire::ReleaseSourceResponse { released }))
     }
 
@@ -163,7 +163,7 @@ impl ConnectorService for Connectors {
             RowUpdate::Gone | RowUpdate::Waits { .. } | RowUpdate::Fails { .. } => &[],
         });
         binding.require_all(given.map(|tuple| &tuple.key.resource.object_type)).map_err(to_status)?;
-        let ingested = self.services.ingest(call, ingest).await.map_err(to_status)?;
+        let ingested = self.services.sources.ingest(call, ingest).await.map_err(to_status)?;
         Ok(Response::new(convert::from_ingested(ingested)))
     }
 
@@ -176,7 +176,7 @@ impl ConnectorService for Connectors {
         let wire::BeginReconcileRequest { source: _, epoch, holder, position } = request.into_inner();
         note_what(|| json!({ "source": source.as_str(), "holder": holder }));
         let session = convert::to_session(epoch, holder);
-        let begun = self.services.begin_reconcile(call, source, session, position).await.map_err(to_status)?;
+        let begun = self.services.sources.begin_reconcile(call, source, session, position).await.map_err(to_status)?;
         let result = match begun {
             Ok(rows) => Answer::Begun(wire::ReconcileBegun { rows }),
             Err(session) => Answer::Lost(convert::from_session(session)),
@@ -188,7 +188,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let sweep = convert::to_sweep(source, request.into_inner());
         note_what(|| json!({ "source": sweep.source.as_str(), "share": sweep.share, "confirmed": sweep.confirmed }));
-        let answer = self.services.sweep(call, sweep).await.map_err(to_status)?;
+        let answer = self.services.sources.sweep(call, sweep).await.map_err(to_status)?;
         if let SweepAnswer::Swept(swept) = &answer {
             note_answer(|| json!({ "rows": swept.rows, "relationships": swept.relationships, "done": swept.done }));
         }
@@ -201,7 +201,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::ConfirmSweepResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         note_what(|| json!({ "source": source.as_str() }));
-        let confirmed = self.services.confirm_sweep(call, source).await.map_err(to_status)?;
+        let confirmed = self.services.sources.confirm_sweep(call, source).await.map_err(to_status)?;
         Ok(Response::new(wire::ConfirmSweepResponse { confirmed }))
     }
 
@@ -211,7 +211,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::ReadSourceRowsResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let read = convert::to_read(source, request.into_inner()).map_err(to_status)?;
-        let page = self.services.read_source_rows(call, read).await.map_err(to_status)?;
+        let page = self.services.sources.read_source_rows(call, read).await.map_err(to_status)?;
         Ok(Response::new(convert::from_page(page)))
     }
 
@@ -227,7 +227,8 @@ impl ConnectorService for Connectors {
         }
         note_what(|| json!({ "source": source.as_str(), "table": table }));
         let given = |text: String| if text.is_empty() { None } else { Some(text) };
-        let retried = self.services.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;
+        let retried =
+            self.services.sources.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;
         note_answer(|| json!({ "applied": retried.applied, "handed_back": retried.handed_back }));
         let applied = retried.applied;
         let handed_back = retried.handed_back;

@@ -37,16 +37,16 @@ pub(super) async fn write(
     for StoreData { openfga_store, schema, tuples } in data {
         let mut store = (StoreId::DEFAULT, Language::Spicedb);
         if let Some(name) = openfga_store {
-            let new = services.openfga().create_store(call(store), name, None).await;
+            let new = services.openfga.create_store(call(store), name, None).await;
             let new = new.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
             created.push(new.ulid);
             store = (new.id, Language::Openfga);
         }
-        services.write_schema(call(store), schema).await?;
+        services.schemas.write_schema(call(store), schema).await?;
         for part in tuples.chunks(PER_WRITE) {
             let updates =
                 part.iter().map(|tuple| TupleUpdate { kind: UpdateKind::Touch, tuple: tuple.clone() }).collect();
-            services.write_tuples(call(store), WriteTuples { updates, ..WriteTuples::default() }).await?;
+            services.tuples.write_tuples(call(store), WriteTuples { updates, ..WriteTuples::default() }).await?;
         }
     }
     services.stop();

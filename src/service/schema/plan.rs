@@ -1,14 +1,16 @@
 //! A preview of a schema change: judged like a write, on a view, without writing.
 
+use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Language, TupleKey, limits};
 use quorate_core::schema::compatibility::{never_allowed, orphaning};
 use quorate_core::schema::{SchemaChange, diff};
 
-use crate::orphans::{GuardMatches, SearchBounds, search};
-use crate::read_context::ReadContext;
-use crate::schema::{read_written, under_way, unreadable_at};
-use crate::{Call, Services, openfga};
+use super::orphans::{GuardMatches, SearchBounds, search};
+use super::{SchemaService, under_way};
+use crate::Call;
+use crate::backend::ReadContext;
+use crate::schema_text::{read_written, to_stored, unreadable_at};
 
 /// The effects of a schema change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,42 +45,47 @@ impl Obstacle {
     }
 }
 
-impl Services {
+impl SchemaService {
     /// The changes if `text` became the schema, and what prevents that. Searches at most [`limits::PLAN_ROWS`]
     /// relationships.
-    pub async fn plan_schema(&self, call: Call, text: String) -> Result<SchemaPlan, Error> {
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        let level = self.views()?.level();
-        let plan = move || {
-            let new = read_written(call.language, &text)?;
-            if call.language == Language::Openfga {
-                // More is refused in a new model than in a stored one.
-                openfga::to_stored(text)?;
-            }
-            let current = read_context.in_force()?;
-            let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
-            let ReadContext { view, zookie, now, .. } = read_context;
-            let old = current.schema();
-            let changes = diff(old, &new)?;
-            let guards = orphaning(old, &new);
-            let bounds = SearchBounds { rows: limits::PLAN_ROWS, until: call.deadline };
-            let orphans = search(view.as_ref(), &guards, now, bounds)?;
-            let incomplete = orphans.incomplete;
-            let found = guards.into_iter().zip(orphans.by_guard).filter(|(_, found)| found.count > 0);
-            if call.language == Language::Openfga {
-                let changed = never_allowed(old, &new).into_iter();
-                let changed = changed.map(|it| Obstacle::new(unfitting(&it.details), GuardMatches::default()));
-                let found = found.map(|(guard, found)| Obstacle::new(unaccepted(&guard.details), found));
-                let without_effect = found.chain(changed).collect();
-                return Ok(SchemaPlan { changes, obstacles: Vec::new(), without_effect, incomplete, zookie });
-            }
-            let refused =
-                never_allowed(old, &new).into_iter().map(|it| it.what).chain(unreadable_at(level, &new)).chain(rollout);
-            let refused = refused.map(|reason| Obstacle::new(reason, GuardMatches::default()));
-            let obstacles = refused.chain(found.map(|(guard, found)| Obstacle::new(guard.what, found))).collect();
-            Ok(SchemaPlan { changes, obstacles, without_effect: Vec::new(), incomplete, zookie })
-        };
-        self.pool.run(call.deadline, plan).await
+    pub fn plan_schema(&self, call: Call, text: String) -> BoxFuture<'_, Result<SchemaPlan, Error>> {
+        Box::pin(async move {
+            let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let level = self.backend.views()?.level();
+            let plan = move || {
+                let new = read_written(call.language, &text)?;
+                if call.language == Language::Openfga {
+                    // More is refused in a new model than in a stored one.
+                    to_stored(text)?;
+                }
+                let current = read_context.in_force()?;
+                let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
+                let ReadContext { view, zookie, now, .. } = read_context;
+                let old = current.schema();
+                let changes = diff(old, &new)?;
+                let guards = orphaning(old, &new);
+                let bounds = SearchBounds { rows: limits::PLAN_ROWS, until: call.deadline };
+                let orphans = search(view.as_ref(), &guards, now, bounds)?;
+                let incomplete = orphans.incomplete;
+                let found = guards.into_iter().zip(orphans.by_guard).filter(|(_, found)| found.count > 0);
+                if call.language == Language::Openfga {
+                    let changed = never_allowed(old, &new).into_iter();
+                    let changed = changed.map(|it| Obstacle::new(unfitting(&it.details), GuardMatches::default()));
+                    let found = found.map(|(guard, found)| Obstacle::new(unaccepted(&guard.details), found));
+                    let without_effect = found.chain(changed).collect();
+                    return Ok(SchemaPlan { changes, obstacles: Vec::new(), without_effect, incomplete, zookie });
+                }
+                let refused = never_allowed(old, &new)
+                    .into_iter()
+                    .map(|it| it.what)
+                    .chain(unreadable_at(level, &new))
+                    .chain(rollout);
+                let refused = refused.map(|reason| Obstacle::new(reason, GuardMatches::default()));
+                let obstacles = refused.chain(found.map(|(guard, found)| Obstacle::new(guard.what, found))).collect();
+                Ok(SchemaPlan { changes, obstacles, without_effect: Vec::new(), incomplete, zookie })
+            };
+            self.backend.pool.run(call.deadline, plan).await
+        })
     }
 }
 
@@ -129,10 +136,10 @@ mod tests {
     async fn a_plan_finds_what_a_write_would_and_writes_nothing() {
         let (node, services) = TestNode::start();
         let with_caveat = format!("caveat odd(num int) {{ num % 2 == 1 }} {SCHEMA}");
-        services.write_schema(call(), with_caveat.clone()).await.expect("valid");
+        services.schemas.write_schema(call(), with_caveat.clone()).await.expect("valid");
         let tuples = ["document:a#viewer@user:b", "document:b#viewer@user:b", "document:a#viewer@user:*"];
         let updates = tuples.map(|text| update(UpdateKind::Touch, text)).to_vec();
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
         let before = node.applied();
 
         /// A text, the number of its changes, and what prevents them, with the number of relationships.
@@ -145,7 +152,7 @@ mod tests {
             (with_caveat.replace("(num int)", "(num uint)"), 2, &[("cannot change its type", 0)]),
         ];
         for (text, changes, expected) in cases {
-            let plan = services.plan_schema(call(), text.clone()).await.expect("valid");
+            let plan = services.schemas.plan_schema(call(), text.clone()).await.expect("valid");
             assert_eq!(plan.changes.len(), changes, "{text}: {:?}", plan.changes);
             assert_eq!(plan.obstacles.len(), expected.len(), "{text}: {:?}", plan.obstacles);
             for (obstacle, (reason, count)) in plan.obstacles.iter().zip(expected) {
@@ -153,19 +160,19 @@ mod tests {
                 assert_eq!(obstacle.relationships, *count, "{obstacle:?}");
             }
             assert!(!plan.incomplete);
-            let written = services.write_schema(call(), text.clone()).await;
+            let written = services.schemas.write_schema(call(), text.clone()).await;
             assert_eq!(written.is_ok(), expected.is_empty(), "{text}: {written:?}");
-            services.write_schema(call(), with_caveat.clone()).await.expect("back again");
+            services.schemas.write_schema(call(), with_caveat.clone()).await.expect("back again");
         }
-        let plan = services.plan_schema(call(), "definition user {}".to_owned()).await.expect("valid");
+        let plan = services.schemas.plan_schema(call(), "definition user {}".to_owned()).await.expect("valid");
         assert_eq!(plan.obstacles.len(), 1, "{:?}", plan.obstacles);
         assert_eq!(
-            services.plan_schema(call(), "definition".to_owned()).await.expect_err("bad").code,
+            services.schemas.plan_schema(call(), "definition".to_owned()).await.expect_err("bad").code,
             ErrorCode::SchemaParse
         );
         assert!(node.applied() > before, "the writes between");
         let last = node.applied();
-        services.plan_schema(call(), String::new()).await.expect("valid");
+        services.schemas.plan_schema(call(), String::new()).await.expect("valid");
         assert_eq!(node.applied(), last);
     }
 
@@ -173,16 +180,16 @@ mod tests {
     async fn what_has_expired_is_in_nobodys_way() {
         let (_, services) = TestNode::start();
         let text = "use expiration definition user {} definition doc { relation own: user | user with expiration }";
-        services.write_schema(call(), text.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), text.to_owned()).await.expect("valid");
         let expiring = |subject, at| {
             let mut expiring = update(UpdateKind::Touch, &format!("doc:a#own@user:{subject}"));
             expiring.tuple.qualifiers.expires_at = Some(TimestampMs(at));
             expiring
         };
         let updates = vec![expiring("gone", 1), expiring("there", u64::MAX)];
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
         let new = text.replace(" | user with expiration", "");
-        let plan = services.plan_schema(call(), new).await.expect("valid");
+        let plan = services.schemas.plan_schema(call(), new).await.expect("valid");
         let found: Vec<_> = plan.obstacles.iter().map(|it| (it.relationships, it.examples.clone())).collect();
         assert_eq!(found, [(1, vec![update(UpdateKind::Touch, "doc:a#own@user:there").tuple.key])]);
     }

@@ -8,9 +8,10 @@ use quorate_core::engine::{Budget, CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error};
 use quorate_runtime::request_attributes::with_decisions;
 
-use crate::check::EvaluationContext;
-use crate::read_context::ReadContext;
-use crate::{Call, ItemAnswer, Services};
+use super::CheckService;
+use crate::backend::ReadContext;
+use crate::evaluation::EvaluationContext;
+use crate::{Call, ItemAnswer};
 
 /// An allowed question whose line needs a path, and its place among the decisions of the call.
 pub(crate) type Unexplained = (usize, CheckItem);
@@ -29,7 +30,7 @@ pub(crate) fn note_all(items: &[CheckItem], answers: &[Result<ItemAnswer, Error>
     note(items.iter().zip(answers.iter().map(|answer| answer.as_ref().ok().map(|answer| &answer.decision))))
 }
 
-impl Services {
+impl CheckService {
     /// Finds and notes the paths of these questions, which were decided on `read_context`.
     pub(crate) async fn note_paths(&self, call: Call, read_context: &ReadContext, questions: Vec<Unexplained>) {
         if questions.is_empty() {
@@ -45,7 +46,7 @@ impl Services {
             Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
         };
         // Boxed, because the future of every check has room for all that is not.
-        let found = Box::pin(self.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();
+        let found = Box::pin(self.backend.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();
         with_decisions(|decisions| found.iter().for_each(|(place, it)| decisions.explain(*place, &it.explanation)));
     }
 }

@@ -4,7 +4,8 @@
 use quorate_core::model::{Author, Error};
 use quorate_raft::{AuthoredChange, CommandBody, FeatureLevel};
 
-use crate::{Call, Services};
+use super::Backend;
+use crate::Call;
 
 tokio::task_local! {
     static AUTHOR: Author;
@@ -15,7 +16,7 @@ pub fn with_author<F: Future>(author: Author, call: F) -> impl Future<Output = F
     AUTHOR.scope(author, call)
 }
 
-impl Services {
+impl Backend {
     /// Adds the author of the call to a change of a store. Below the feature level that keeps authors, a change with a
     /// reason is refused, and any other is made without its author.
     pub(crate) async fn authored(&self, call: Call, body: CommandBody) -> Result<CommandBody, Error> {

@@ -1,4 +1,4 @@
-//! What a call says about the past, and the state that it then asks for.
+//! The state that a call asks for, which may be one of the past.
 //!
 //! Invariant: a call is exempt from floors only if it names one exact state, by a time or by a zookie.
 
@@ -6,19 +6,10 @@ use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};
 use quorate_raft::FeatureLevel;
 
-use crate::{Call, Consistency, Services};
+use super::Backend;
+use crate::{Call, Consistency};
 
-/// What a call says about the past. The default says nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Past {
-    /// The time that stands for an exact zookie. Expirations are judged by it, too.
-    pub at: Option<TimestampMs>,
-    /// Whether the call says that it is about the past, with a key that may. Nobody is let in by its answer, so what
-    /// protects the present, such as floors, does not apply.
-    pub is_declared: bool,
-}
-
-impl Services {
+impl Backend {
     /// The requirement on the view of a call that asks for `consistency`.
     pub(crate) async fn requirement(&self, call: Call, consistency: &Consistency) -> Result<Requirement, Error> {
         const TWO_STATES: &str = "the zookie of the request does not name the state at quorate-at; omit one of them";

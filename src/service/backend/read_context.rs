@@ -5,23 +5,22 @@
 //! to wait. So an answer at an index meets every floor that was set up to this index.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, Zookie, ZookieError, ZookieOrigin};
+use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckContext;
 use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, Rollout, SchemaReleases, SchemaVersionId, StoreId, SuspendedSubjects,
-    TimestampMs, Tuple,
+    TimestampMs,
 };
-use quorate_raft::FeatureLevel;
 use quorate_runtime::mutants::Mutant;
-use quorate_runtime::request_attributes::{note_consistency, note_view, with_decisions};
-use quorate_storage::store::{Overlay, ReadView};
+use quorate_runtime::request_attributes::{note_consistency, note_view};
+use quorate_storage::store::ReadView;
 
+use super::Backend;
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::schema_cache::{ReadySchema, SchemaCache};
-use crate::{Call, Services};
+use crate::{Call, Consistency};
 
 /// Attempts to take a view while the floors keep changing.
 const ATTEMPTS: usize = 5;
@@ -42,7 +41,7 @@ pub(crate) struct ReadContext {
     /// Who is suspended, in this state.
     pub(crate) suspended: SuspendedSubjects,
     /// Whether the request names this very state.
-    is_exact: bool,
+    pub(super) is_exact: bool,
     schemas: Arc<SchemaCache>,
     /// The other schema versions of the store, at this state.
     releases: Option<Arc<SchemaReleases>>,
@@ -161,7 +160,7 @@ impl ReadContext {
     }
 }
 
-impl Services {
+impl Backend {
     /// A basis that meets `requirement`, and the staleness bound of the request.
     pub(crate) async fn read_context(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
         let views = self.views()?;
@@ -350,290 +349,4 @@ fn explain(mut error: Error, raised: Option<&RaisedFloor>) -> Error {
         error.message = format!("{} (the floor of `{by}` raised the request to {to})", error.message);
     }
     error
-}
-
-// Relationships that a client sends with a question: they count beside the stored ones, for this question alone.
-
-/// The state that a question about permissions is asked in.
-#[derive(Debug, Clone, Copy)]
-pub struct QuestionState<'a> {
-    /// The required freshness.
-    pub consistency: &'a Consistency,
-    /// Relationships that count beside the stored ones. They must be valid as if they were written.
-    pub contextual: &'a [Tuple],
-}
-
-impl<'a> From<&'a Consistency> for QuestionState<'a> {
-    fn from(consistency: &'a Consistency) -> Self {
-        Self { consistency, contextual: &[] }
-    }
-}
-
-impl Services {
-    /// The basis of a question about objects of these types.
-    pub(crate) async fn read_context_of_question(
-        &self,
-        call: Call,
-        QuestionState { consistency, contextual }: QuestionState<'_>,
-        types: AnswerTypes<'_>,
-    ) -> Result<ReadContext, Error> {
-        let read_context = self.read_context_about(call, consistency, types).await?;
-        let read_context = self.with_later_suspensions(call, read_context).await?;
-        self.with_contextual(call, read_context, contextual).await
-    }
-
-    /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
-    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its own
-    /// state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
-    pub(crate) async fn with_later_suspensions(
-        &self,
-        call: Call,
-        mut read_context: ReadContext,
-    ) -> Result<ReadContext, Error> {
-        let views = self.views()?;
-        let at = read_context.view.revision();
-        if !read_context.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
-            return Ok(read_context);
-        }
-        let is_of_present = !call.past.is_declared;
-        if is_of_present {
-            views.view(call.store, Requirement::MinimizeLatency, call.deadline).await?;
-        }
-        let history = views.suspensions();
-        if at < history.complete_from {
-            let message = format!("it is no longer known who was suspended at revision {at}; ask about a newer state");
-            return Err(Error::new(ErrorCode::RevisionExpired, message));
-        }
-        read_context.suspended = history.subjects(call.store, at, is_of_present);
-        Ok(read_context)
-    }
-
-    /// Adds the relationships that come with a question.
-    pub(crate) async fn with_contextual(
-        &self,
-        call: Call,
-        mut read_context: ReadContext,
-        contextual: &[Tuple],
-    ) -> Result<ReadContext, Error> {
-        if contextual.is_empty() {
-            return Ok(read_context);
-        }
-        let judged = read_context.clone();
-        let tuples = contextual.to_vec();
-        let judge = move || {
-            let ready = judged.in_force()?;
-            tuples.iter().try_for_each(|tuple| {
-                ready.schema().check_tuple(tuple)?;
-                super::tuples::attributes::check_contextual(ready.schema(), &tuple.key)
-            })
-        };
-        self.pool.run(call.deadline, judge).await?;
-        with_decisions(|decisions| decisions.bring(contextual));
-        read_context.view = Arc::new(Overlay::new(read_context.view, contextual.to_vec()));
-        Ok(read_context)
-    }
-}
-
-// The freshness that a client asks for, and what it means here: the only place that judges a client's zookie.
-
-/// The freshness that a client asks for. The default is for requests that ask for none.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Consistency {
-    /// The state that this node has.
-    #[default]
-    MinimizeLatency,
-    /// Everything acknowledged before the request began.
-    FullyConsistent,
-    /// Everything up to this token.
-    AtLeastAsFresh(String),
-    /// The state at this token.
-    AtExactSnapshot(String),
-}
-
-impl Consistency {
-    /// The requirement on a view in a cluster whose relation to a zookie is `zookie_origin`.
-    ///
-    /// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
-    /// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
-    /// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
-    pub(crate) fn requirement(
-        &self,
-        zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
-    ) -> Result<Requirement, Error> {
-        match self {
-            Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
-            Self::FullyConsistent => Ok(Requirement::FullyConsistent),
-            Self::AtLeastAsFresh(token) => {
-                let zookie = match Zookie::decode(token) {
-                    Err(ZookieError::OfSpicedb) => return Ok(Requirement::FullyConsistent),
-                    decoded => decoded?,
-                };
-                match zookie_origin(zookie)? {
-                    ZookieOrigin::Shared => Ok(Requirement::AtLeastAsFresh(zookie.revision)),
-                    ZookieOrigin::Foreign => Ok(Requirement::FullyConsistent),
-                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
-                }
-            }
-            Self::AtExactSnapshot(token) => {
-                let zookie = Zookie::decode(token)?;
-                match zookie_origin(zookie)? {
-                    ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
-                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
-                    ZookieOrigin::Foreign => {
-                        const MESSAGE: &str = "this zookie is from another cluster, so it does not name a state of \
-                                               this one; use at_least_as_fresh, or a zookie of this cluster";
-                        Err(Error::new(ErrorCode::ForeignZookie, MESSAGE))
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// The error for a zookie of the cluster that this one was restored from, if its state is not in the backup.
-pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
-    let message = format!(
-        "the zookie names revision {} of the cluster that this one was restored from, but the backup ends at {through}, \
-         so that state is lost. Read again without it, and use the new zookie",
-        zookie.revision
-    );
-    Error::new(ErrorCode::ZookieFromFuture, message)
-}
-
-// The limit of staleness that a client can set beside its request.
-
-/// What a client demands beyond the consistency of its request. It only makes an answer fresher.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum StalenessBound {
-    /// No bound.
-    #[default]
-    None,
-    /// No older than this.
-    Within {
-        /// The maximum age.
-        bound: Duration,
-        /// Whether the node must not ask the leader for it.
-        local_only: bool,
-    },
-    /// At most this many log entries behind.
-    Lag(u64),
-    /// An invalid bound; the request is refused.
-    Malformed,
-}
-
-impl StalenessBound {
-    /// The bound as a requirement of its own.
-    pub(crate) fn requirement(self) -> Result<Option<Requirement>, Error> {
-        match self {
-            Self::None => Ok(None),
-            Self::Within { bound, local_only } => Ok(Some(Requirement::MaxStaleness { bound, local_only })),
-            Self::Lag(entries) => Ok(Some(Requirement::MaxLag(entries))),
-            Self::Malformed => {
-                const MESSAGE: &str = "the limit of staleness is invalid: use either quorate-max-staleness, a number with \
-                                       ms or s such as 250ms, or quorate-max-lag, a number of log entries; \
-                                       quorate-local-only: true needs quorate-max-staleness";
-                Err(Error::new(ErrorCode::InvalidArgument, MESSAGE))
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_core::model::{Decision, ErrorCode, TypeName, UpdateKind};
-
-    use super::*;
-    use crate::testing::{SCHEMA, TestNode, call, key, update};
-    use crate::{CheckItem, Consistency, Explain, LookupResources, ResourceQuestion, WriteTuples};
-
-    fn tuples(texts: &[&str]) -> Vec<Tuple> {
-        texts.iter().map(|text| Tuple::unqualified(key(text))).collect()
-    }
-
-    async fn found(services: &Services, with: &[&str], cursor: Option<String>) -> Result<Vec<(String, String)>, Error> {
-        let view = key("document:any#view@user:ada");
-        let lookup = LookupResources {
-            consistency: Consistency::FullyConsistent,
-            question: ResourceQuestion {
-                resource_type: TypeName::new("document").expect("valid"),
-                permission: view.relation,
-                subject: view.subject,
-            },
-            context: CaveatContext::new(),
-            limit: 1,
-            cursor,
-            contextual: tuples(with),
-        };
-        let mut stream = services.lookup_resources(call(), lookup).await?.batches;
-        let mut found = Vec::new();
-        while let Some(batch) = stream.recv().await {
-            found.extend(batch?.into_iter().map(|one| (one.id.to_string(), one.cursor)));
-        }
-        Ok(found)
-    }
-
-    #[tokio::test]
-    async fn what_a_question_brings_along_counts_for_it_alone() {
-        let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
-        let updates = vec![update(UpdateKind::Touch, "document:plan#viewer@group:eng#member")];
-        let write = WriteTuples { updates, ..WriteTuples::default() };
-        services.write_tuples(call(), write).await.expect("valid");
-        let check = async |with: &[&str]| {
-            let asked = key("document:plan#view@user:ada");
-            let resource = asked.resource;
-            let permission = asked.relation;
-            let subject = asked.subject;
-            let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
-            let state = QuestionState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
-            services.check(call(), state, item, Explain::No).await.map(|answer| answer.answer.decision)
-        };
-        let member = ["group:eng#member@user:ada"];
-        assert_eq!(check(&[]).await, Ok(Decision::Denied));
-        assert_eq!(check(&member).await, Ok(Decision::Allowed));
-        assert_eq!(check(&[]).await, Ok(Decision::Denied));
-        let wrong = check(&["group:eng#member@group:eng"]).await.expect_err("the schema does not allow it");
-        assert_eq!(wrong.code, ErrorCode::InvalidSubjectType);
-
-        assert_eq!(found(&services, &[], None).await, Ok(vec![]));
-        let with = [member[0], "document:other#owner@user:ada"];
-        let first = found(&services, &with, None).await.expect("one of two").remove(0);
-        let second = found(&services, &with, Some(first.1.clone())).await.expect("the other").remove(0);
-        assert_ne!(first.0, second.0);
-        let other = found(&services, &member, Some(first.1)).await.expect_err("another question");
-        assert_eq!(other.code, ErrorCode::InvalidCursor);
-    }
-
-    #[test]
-    fn a_requirement_follows_the_mode_and_the_lineage() {
-        let token =
-            |lineage| Zookie { lineage, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
-        let own = token(1);
-        let foreign = token(2);
-        let lost = token(3);
-        let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
-        let zookie_origin = |zookie: Zookie| match zookie.lineage {
-            1 => Ok(ZookieOrigin::Shared),
-            2 => Ok(ZookieOrigin::Foreign),
-            _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
-        };
-        let cases = [
-            (Consistency::default(), Ok(Requirement::MinimizeLatency)),
-            (Consistency::FullyConsistent, Ok(Requirement::FullyConsistent)),
-            (Consistency::AtLeastAsFresh(own.clone()), Ok(Requirement::AtLeastAsFresh(Revision::new(5)))),
-            (Consistency::AtLeastAsFresh(foreign.clone()), Ok(Requirement::FullyConsistent)),
-            (Consistency::AtExactSnapshot(own), Ok(Requirement::AtExactSnapshot(Revision::new(5)))),
-            (Consistency::AtExactSnapshot(foreign), Err(ErrorCode::ForeignZookie)),
-            (Consistency::AtLeastAsFresh(lost.clone()), Err(ErrorCode::ZookieFromFuture)),
-            (Consistency::AtExactSnapshot(lost), Err(ErrorCode::ZookieFromFuture)),
-            (Consistency::AtLeastAsFresh(spicedb.clone()), Ok(Requirement::FullyConsistent)),
-            (Consistency::AtExactSnapshot(spicedb), Err(ErrorCode::InvalidZookie)),
-            (Consistency::AtLeastAsFresh("GhUKEzE2".to_owned()), Err(ErrorCode::InvalidZookie)),
-            (Consistency::AtExactSnapshot(String::new()), Err(ErrorCode::InvalidZookie)),
-        ];
-        for (consistency, expected) in cases {
-            let found = consistency.requirement(zookie_origin).map_err(|error| error.code);
-            assert_eq!(found, expected, "{consistency:?}");
-        }
-    }
 }

@@ -150,10 +150,10 @@ mod tests {
     #[tokio::test]
     async fn a_search_ends_within_its_bounds_and_says_so() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = (0..10).map(|n| update(UpdateKind::Touch, &format!("document:d{n}#viewer@user:b"))).collect();
-        services.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
-        let view = services.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        let view = services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
         let guards = orphaning(&spicedb::parse(SCHEMA).expect("valid"), &Schema::default());
         let document = guards.iter().position(|guard| guard.what.contains("`document`")).expect("one of them");
         let user = guards.iter().position(|guard| guard.what.contains("`user` cannot be removed: a relationship has"));

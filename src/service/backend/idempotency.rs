@@ -9,9 +9,9 @@ use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Revision, StoreId};
 use quorate_raft::{Applied, CommandError, KeyedRequest, Outcome, Proposal, ProposalResult, Refusal};
 use quorate_runtime::request_attributes::note_effect;
 
+use super::{Backend, deleted_meanwhile};
+use crate::Call;
 use crate::request_digest::RepeatableWrite;
-use crate::stores::deleted_meanwhile;
-use crate::{Call, Services};
 
 /// A write that took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl<T> From<Result<T, Error>> for Precheck<T> {
     }
 }
 
-impl Services {
+impl Backend {
     /// Completes a change that was checked. If it is valid, proposes the `command` made from the judgement. If it is
     /// refused, it may repeat a change that took effect: then returns the outcome from then.
     pub(crate) async fn settle<T, P: Proposal>(
@@ -137,102 +137,112 @@ mod tests {
     #[tokio::test]
     async fn a_repetition_is_answered_as_the_first_and_says_so() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let create = write(UpdateKind::Create, TUPLE, "k");
-        let first = services.write_tuples(call(), create.clone()).await.expect("new");
+        let first = services.tuples.write_tuples(call(), create.clone()).await.expect("new");
         assert!(!first.replayed);
-        let again = services.write_tuples(call(), create.clone()).await.expect("the same");
+        let again = services.tuples.write_tuples(call(), create.clone()).await.expect("the same");
         assert_eq!(again, WriteReceipt { replayed: true, ..first });
         for other in [
             WriteTuples { metadata_json: "{}".into(), ..create.clone() },
             WriteTuples { updates: vec![update(UpdateKind::Touch, TUPLE)], ..create.clone() },
         ] {
-            let error = services.write_tuples(call(), other).await.expect_err("another request");
+            let error = services.tuples.write_tuples(call(), other).await.expect_err("another request");
             assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
         }
-        let error = services.delete_tuples(call(), delete("k", 1)).await.expect_err("another request");
+        let error = services.tuples.delete_tuples(call(), delete("k", 1)).await.expect_err("another request");
         assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
-        let error = services.write_schema(call(), schema(SCHEMA, "k")).await.expect_err("another request");
+        let error = services.schemas.write_schema(call(), schema(SCHEMA, "k")).await.expect_err("another request");
         assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
 
-        let deleted = services.delete_tuples(call(), delete("d", 1)).await.expect("one");
+        let deleted = services.tuples.delete_tuples(call(), delete("d", 1)).await.expect("one");
         assert!(!deleted.replayed && deleted.count == 1);
-        services.write_tuples(call(), write(UpdateKind::Create, TUPLE, "k2")).await.expect("it is gone");
-        let again = services.delete_tuples(call(), delete("d", 1)).await.expect("the same");
+        services.tuples.write_tuples(call(), write(UpdateKind::Create, TUPLE, "k2")).await.expect("it is gone");
+        let again = services.tuples.delete_tuples(call(), delete("d", 1)).await.expect("the same");
         assert_eq!(
             (again.zookie, again.count, again.partial, again.replayed),
             (deleted.zookie, 1, deleted.partial, true)
         );
-        let error = services.delete_tuples(call(), delete("d", 2)).await.expect_err("another request");
+        let error = services.tuples.delete_tuples(call(), delete("d", 2)).await.expect_err("another request");
         assert_eq!(error.code, ErrorCode::IdempotencyKeyReused);
     }
 
     #[tokio::test]
     async fn a_write_without_content_is_remembered_like_any_other() {
         let (_, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let empty = || WriteTuples { key: key("k"), ..WriteTuples::default() };
-        let first = services.write_tuples(call(), empty()).await.expect("nothing is against it");
-        services.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "other")).await.expect("valid");
-        assert_eq!(services.write_tuples(call(), empty()).await.expect("the same").zookie, first.zookie);
+        let first = services.tuples.write_tuples(call(), empty()).await.expect("nothing is against it");
+        services.tuples.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "other")).await.expect("valid");
+        assert_eq!(services.tuples.write_tuples(call(), empty()).await.expect("the same").zookie, first.zookie);
     }
 
     /// The schema that allowed the first one is not in force any more.
     #[tokio::test]
     async fn a_repetition_that_would_be_refused_today_gets_the_answer_of_then() {
         let (node, services) = TestNode::start();
-        let begin = services.write_schema(call(), schema(SCHEMA, "schema")).await.expect("valid");
+        let begin = services.schemas.write_schema(call(), schema(SCHEMA, "schema")).await.expect("valid");
         let create = write(UpdateKind::Create, TUPLE, "write");
-        let written = services.write_tuples(call(), create.clone()).await.expect("new");
+        let written = services.tuples.write_tuples(call(), create.clone()).await.expect("new");
         let name = CounterName::new("documents").expect("valid");
         let filter = delete("any", 1).filter;
-        let register = || services.register_counter(call(), name.clone(), filter.clone(), key("count"));
+        let register = || services.counters.register_counter(call(), name.clone(), filter.clone(), key("count"));
         let counted = register().await.expect("new");
-        let deleted = services.delete_tuples(call(), delete("delete", 1)).await.expect("one");
-        services.write_schema(call(), smaller()).await.expect("nothing is in the way");
+        let deleted = services.tuples.delete_tuples(call(), delete("delete", 1)).await.expect("one");
+        services.schemas.write_schema(call(), smaller()).await.expect("nothing is in the way");
 
-        let again = services.write_tuples(call(), create.clone()).await.expect("it took effect");
+        let again = services.tuples.write_tuples(call(), create.clone()).await.expect("it took effect");
         assert_eq!(again, WriteReceipt { replayed: true, ..written });
-        let error = services.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "write")).await.expect_err("another");
+        let error =
+            services.tuples.write_tuples(call(), write(UpdateKind::Touch, TUPLE, "write")).await.expect_err("another");
         assert_eq!(error.code, ErrorCode::IdempotencyKeyReused, "and not what the schema says of it");
-        let error = services.write_tuples(call(), write(UpdateKind::Create, TUPLE, "new")).await.expect_err("refused");
+        let error =
+            services.tuples.write_tuples(call(), write(UpdateKind::Create, TUPLE, "new")).await.expect_err("refused");
         assert_eq!(error.code, ErrorCode::InvalidSubjectType);
-        let again = services.write_schema(call(), schema(SCHEMA, "schema")).await.expect("it took effect");
+        let again = services.schemas.write_schema(call(), schema(SCHEMA, "schema")).await.expect("it took effect");
         assert_eq!(again, WriteReceipt { replayed: true, ..begin });
-        assert_ne!(services.read_schema(call()).await.expect("there").text.as_ref(), SCHEMA, "it was not brought back");
+        assert_ne!(
+            services.schemas.read_schema(call()).await.expect("there").text.as_ref(),
+            SCHEMA,
+            "it was not brought back"
+        );
 
-        services.write_schema(call(), "definition user {}".to_owned()).await.expect("nothing is in the way");
-        let again = services.delete_tuples(call(), delete("delete", 1)).await.expect("it took effect");
+        services.schemas.write_schema(call(), "definition user {}".to_owned()).await.expect("nothing is in the way");
+        let again = services.tuples.delete_tuples(call(), delete("delete", 1)).await.expect("it took effect");
         assert_eq!((again.zookie, again.replayed), (deleted.zookie, true));
         assert_eq!(register().await.expect("it took effect"), WriteReceipt { replayed: true, ..counted });
         let before = node.applied();
-        services.delete_tuples(call(), delete("other", 1)).await.expect_err("no such type");
+        services.tuples.delete_tuples(call(), delete("other", 1)).await.expect_err("no such type");
         assert_eq!(node.applied(), before, "nothing was proposed");
     }
 
     #[tokio::test]
     async fn a_write_that_is_judged_anew_keeps_its_key() {
         let (node, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let larger = format!("{SCHEMA} definition folder {{ relation parent: user }}");
         node.others.lock().push_back(schema_change(&node, &larger));
         let create = write(UpdateKind::Create, TUPLE, "k");
-        let first = services.write_tuples(call(), create.clone()).await.expect("judged anew");
+        let first = services.tuples.write_tuples(call(), create.clone()).await.expect("judged anew");
         assert!(!first.replayed);
-        assert_eq!(services.write_tuples(call(), create).await.expect("the same").zookie, first.zookie);
+        assert_eq!(services.tuples.write_tuples(call(), create).await.expect("the same").zookie, first.zookie);
     }
 
     #[tokio::test]
     async fn what_was_refused_may_be_tried_again_under_its_key() {
         let (node, services) = TestNode::start();
-        services.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let filter = TupleFilter { resource_type: TypeName::new("group").ok(), ..TupleFilter::default() };
         let preconditions = vec![Precondition { kind: PreconditionKind::MustMatch, filter }];
         let guarded = WriteTuples { preconditions, ..write(UpdateKind::Create, TUPLE, "k") };
-        let error = services.write_tuples(call(), guarded.clone()).await.expect_err("no group");
+        let error = services.tuples.write_tuples(call(), guarded.clone()).await.expect_err("no group");
         assert_eq!(error.code, ErrorCode::PreconditionFailed);
-        services.write_tuples(call(), write(UpdateKind::Touch, "group:g#member@user:b", "g")).await.expect("valid");
-        let written = services.write_tuples(call(), guarded).await.expect("now it holds");
+        services
+            .tuples
+            .write_tuples(call(), write(UpdateKind::Touch, "group:g#member@user:b", "g"))
+            .await
+            .expect("valid");
+        let written = services.tuples.write_tuples(call(), guarded).await.expect("now it holds");
         assert!(!written.replayed && written.zookie.revision == node.applied());
     }
 

@@ -1,0 +1,191 @@
+//! What all services share: the node's views, log and changes, the compiled schemas, and the evaluation pool.
+//!
+//! A service reads through a [`ReadContext`] (`read_context`, `past`, `question_state`), and writes by proposing a
+//! command (`authors`, `idempotency`). Must not know any service.
+
+mod authors;
+mod idempotency;
+mod past;
+mod question_state;
+mod read_context;
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+pub use authors::with_author;
+pub use idempotency::WriteReceipt;
+pub(crate) use idempotency::{Precheck, keyed, settled};
+pub use question_state::QuestionState;
+use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId};
+use quorate_raft::{Applied, CommandBody, EnforcementPoints, FeatureLevel, Propose};
+use quorate_runtime::telemetry::METRICS;
+pub(crate) use read_context::{ReadContext, SchemaChoice};
+use tokio_util::sync::CancellationToken;
+
+use crate::evaluation_pool::EvaluationPool;
+use crate::schema_cache::SchemaCache;
+use crate::stream_sender::StreamLimits;
+
+/// A stream ends if its reader reads nothing for this long.
+const READER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Limits of a node that an operator can set.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceLimits {
+    /// Evaluations that run at the same time. 0 runs each on the calling thread: for a simulation, in which one thread
+    /// decides the order of everything.
+    pub concurrent_evaluations: usize,
+    /// How long an evaluation may wait for its turn during a burst; a tenth of that under constant load.
+    pub evaluation_wait: Duration,
+    /// Time limit of a request if the client sets no deadline, and always of one page of a long read.
+    pub request_timeout: Duration,
+}
+
+/// The parts of a node that the services work through.
+pub(crate) struct Backend {
+    member: OnceLock<Member>,
+    /// Only set in a cluster.
+    points: OnceLock<Arc<EnforcementPoints>>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) schemas: Arc<SchemaCache>,
+    pub(crate) pool: EvaluationPool,
+    pub(crate) limits: ServiceLimits,
+    pub(crate) reader_timeout: Duration,
+}
+
+/// The parts that a node has once it is a member.
+struct Member {
+    views: Arc<dyn ViewSource>,
+    log: Arc<dyn Propose>,
+    changes: Arc<dyn ChangeSource>,
+}
+
+impl Backend {
+    /// The backend of a node that is not a member yet, with a pool of its own.
+    pub(crate) fn new(limits: ServiceLimits) -> Self {
+        Self::with_pool(limits, EvaluationPool::new(limits.concurrent_evaluations, limits.evaluation_wait))
+    }
+
+    pub(crate) fn with_pool(limits: ServiceLimits, pool: EvaluationPool) -> Self {
+        Self {
+            member: OnceLock::new(),
+            points: OnceLock::new(),
+            stopping: CancellationToken::new(),
+            schemas: Arc::default(),
+            pool,
+            limits,
+            reader_timeout: READER_TIMEOUT,
+        }
+    }
+
+    pub(crate) fn attach(&self, views: Arc<dyn ViewSource>, log: Arc<dyn Propose>, changes: Arc<dyn ChangeSource>) {
+        // A second call would come from the same node; the first parts stay in place.
+        let _ = self.member.set(Member { views, log, changes });
+    }
+
+    pub(crate) fn attach_points(&self, points: Arc<EnforcementPoints>) {
+        let _ = self.points.set(points);
+    }
+
+    pub(crate) fn points(&self) -> Option<&Arc<EnforcementPoints>> {
+        self.points.get()
+    }
+
+    /// The time limits of a stream that answers `call`. A reader that is too slow gets the advice.
+    pub(crate) fn stream_terms(&self, call: Call, advice: &'static str) -> StreamLimits {
+        StreamLimits { deadline: call.stream_deadline, patience: self.reader_timeout, advice }
+    }
+
+    fn member(&self) -> Result<&Member, Error> {
+        const MESSAGE: &str = "this node is not a member of a cluster yet: run `quorate cluster init` or \
+                               `quorate cluster join`";
+        self.member.get().ok_or_else(|| Error::new(ErrorCode::Unavailable, MESSAGE))
+    }
+
+    pub(crate) fn views(&self) -> Result<&Arc<dyn ViewSource>, Error> {
+        Ok(&self.member()?.views)
+    }
+
+    pub(crate) async fn propose(&self, call: Call, body: CommandBody) -> Result<Applied, Error> {
+        let body = self.authored(call, body).await?;
+        let applied = self.member()?.log.propose(body, call.deadline).await?;
+        METRICS.writes.inc();
+        Ok(applied)
+    }
+
+    pub(crate) fn changes(&self) -> Result<Arc<dyn ChangeSource>, Error> {
+        Ok(Arc::clone(&self.member()?.changes))
+    }
+
+    pub(crate) fn lineage(&self) -> Result<u64, Error> {
+        Ok(self.member()?.views.lineage())
+    }
+
+    /// The zookie of a state of `store`.
+    pub(crate) fn zookie(&self, store: StoreId, revision: Revision) -> Result<Zookie, Error> {
+        Ok(Zookie { lineage: self.lineage()?, shard: 0, revision, store })
+    }
+
+    /// Refuses a command if the cluster is below the feature level that it needs. If only this node is, it may lack the
+    /// entry that raised the level: then it first applies all that was acknowledged before this call, and looks again.
+    /// `what` begins the refusal, as in `sources need`.
+    pub(crate) async fn require_level(&self, deadline: Instant, needed: FeatureLevel, what: &str) -> Result<(), Error> {
+        let views = self.views()?;
+        if views.level() >= needed {
+            return Ok(());
+        }
+        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
+        let level = views.level();
+        if level >= needed {
+            return Ok(());
+        }
+        let message =
+            format!("{what} feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`");
+        Err(Error::new(ErrorCode::WrongState, message))
+    }
+
+    /// Refuses a store that no longer exists.
+    pub(crate) fn require_store(&self, store: StoreId) -> Result<(), Error> {
+        let is_there = store == StoreId::DEFAULT || self.views()?.directory().has_store(store)?;
+        if is_there { Ok(()) } else { Err(deleted_meanwhile()) }
+    }
+}
+
+/// The error for a store that was deleted after a request had found it. If this node lagged, another store may have had
+/// its name for long: so the client should ask again.
+fn deleted_meanwhile() -> Error {
+    const MESSAGE: &str =
+        "the store was deleted during this request; try again, since there may be a new one with its name";
+    Error::new(ErrorCode::StoreGone, MESSAGE)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use quorate_raft::{CommandBody, RaiseLevel};
+
+    use super::*;
+    use crate::testing::{TestNode, call};
+
+    #[tokio::test]
+    async fn only_a_cluster_below_the_level_is_refused_and_no_node_that_is_behind() {
+        let (node, services) = TestNode::start();
+        let require = |needed| services.backend.require_level(call().deadline, needed, "sources need");
+        let refused = require(FeatureLevel::INGESTION).await.expect_err("the cluster is at the first level");
+        assert_eq!(refused.code, ErrorCode::WrongState);
+        assert_eq!(
+            refused.message,
+            "sources need feature level 6, but the cluster is at 1; see `quorate cluster upgrade`"
+        );
+        // Another node's answer said that the level was raised, and this one applies it only when it asks.
+        let raise = RaiseLevel { to: FeatureLevel::INGESTION, members: BTreeSet::new() };
+        node.meanwhile.lock().push_back(CommandBody::RaiseLevel(raise));
+        node.asked.lock().clear();
+        for _ in 0..2 {
+            assert_eq!(require(FeatureLevel::INGESTION).await, Ok(()));
+            assert_eq!(*node.asked.lock(), [Requirement::FullyConsistent], "it asks only once");
+        }
+    }
+}

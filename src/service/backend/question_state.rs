@@ -1,0 +1,172 @@
+//! The read context of a question about permissions. Later suspensions count in it, and so do the relationships that the
+//! client sends with the question, for this question alone.
+
+/// The state that a question about permissions is asked in.
+#[derive(Debug, Clone, Copy)]
+pub struct QuestionState<'a> {
+    /// The required freshness.
+    pub consistency: &'a Consistency,
+    /// Relationships that count beside the stored ones. They must be valid as if they were written.
+    pub contextual: &'a [Tuple],
+}
+
+impl<'a> From<&'a Consistency> for QuestionState<'a> {
+    fn from(consistency: &'a Consistency) -> Self {
+        Self { consistency, contextual: &[] }
+    }
+}
+
+impl Backend {
+    /// The basis of a question about objects of these types.
+    pub(crate) async fn read_context_of_question(
+        &self,
+        call: Call,
+        QuestionState { consistency, contextual }: QuestionState<'_>,
+        types: AnswerTypes<'_>,
+    ) -> Result<ReadContext, Error> {
+        let read_context = self.read_context_about(call, consistency, types).await?;
+        let read_context = self.with_later_suspensions(call, read_context).await?;
+        self.with_contextual(call, read_context, contextual).await
+    }
+
+    /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
+    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its own
+    /// state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
+    pub(crate) async fn with_later_suspensions(
+        &self,
+        call: Call,
+        mut read_context: ReadContext,
+    ) -> Result<ReadContext, Error> {
+        let views = self.views()?;
+        let at = read_context.view.revision();
+        if !read_context.is_exact || views.level() < FeatureLevel::SUSPENSIONS {
+            return Ok(read_context);
+        }
+        let is_of_present = !call.past.is_declared;
+        if is_of_present {
+            views.view(call.store, Requirement::MinimizeLatency, call.deadline).await?;
+        }
+        let history = views.suspensions();
+        if at < history.complete_from {
+            let message = format!("it is no longer known who was suspended at revision {at}; ask about a newer state");
+            return Err(Error::new(ErrorCode::RevisionExpired, message));
+        }
+        read_context.suspended = history.subjects(call.store, at, is_of_present);
+        Ok(read_context)
+    }
+
+    /// Adds the relationships that come with a question.
+    pub(crate) async fn with_contextual(
+        &self,
+        call: Call,
+        mut read_context: ReadContext,
+        contextual: &[Tuple],
+    ) -> Result<ReadContext, Error> {
+        if contextual.is_empty() {
+            return Ok(read_context);
+        }
+        let judged = read_context.clone();
+        let tuples = contextual.to_vec();
+        let judge = move || {
+            let ready = judged.in_force()?;
+            tuples.iter().try_for_each(|tuple| {
+                ready.schema().check_tuple(tuple)?;
+                check_contextual(ready.schema(), &tuple.key)
+            })
+        };
+        self.pool.run(call.deadline, judge).await?;
+        with_decisions(|decisions| decisions.bring(contextual));
+        read_context.view = Arc::new(Overlay::new(read_context.view, contextual.to_vec()));
+        Ok(read_context)
+    }
+}
+
+/// Refuses a value among the relationships that come with a question: no request overrules what is stored.
+fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
+    if schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_none() {
+        return Ok(());
+    }
+    let message = format!(
+        "`{key}` is the value of an attribute, which cannot come with a question; store it, or let the permission read \
+         `context.{}`",
+        key.relation
+    );
+    Err(Error::new(ErrorCode::InvalidArgument, message).with("relationship", key))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_consistency::{AnswerTypes, Requirement};
+    use quorate_core::caveat::CaveatContext;
+    use quorate_core::model::{Error, ErrorCode, Tuple, TupleKey};
+    use quorate_core::schema::Schema;
+    use quorate_raft::FeatureLevel;
+    use quorate_runtime::request_attributes::with_decisions;
+    use quorate_storage::store::Overlay;
+
+    use super::*;
+    use super::{Backend, ReadContext};
+    use crate::testing::{SCHEMA, TestNode, call, key, update};
+    use crate::{Call, Consistency};
+    use crate::{CheckItem, Explain, LookupResources, ResourceQuestion, Services, WriteTuples};
+
+    fn tuples(texts: &[&str]) -> Vec<Tuple> {
+        texts.iter().map(|text| Tuple::unqualified(key(text))).collect()
+    }
+
+    async fn found(services: &Services, with: &[&str], cursor: Option<String>) -> Result<Vec<(String, String)>, Error> {
+        let view = key("document:any#view@user:ada");
+        let lookup = LookupResources {
+            consistency: Consistency::FullyConsistent,
+            question: ResourceQuestion {
+                resource_type: TypeName::new("document").expect("valid"),
+                permission: view.relation,
+                subject: view.subject,
+            },
+            context: CaveatContext::new(),
+            limit: 1,
+            cursor,
+            contextual: tuples(with),
+        };
+        let mut stream = services.lookups.lookup_resources(call(), lookup).await?.batches;
+        let mut found = Vec::new();
+        while let Some(batch) = stream.recv().await {
+            found.extend(batch?.into_iter().map(|one| (one.id.to_string(), one.cursor)));
+        }
+        Ok(found)
+    }
+
+    #[tokio::test]
+    async fn what_a_question_brings_along_counts_for_it_alone() {
+        let (_, services) = TestNode::start();
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let updates = vec![update(UpdateKind::Touch, "document:plan#viewer@group:eng#member")];
+        let write = WriteTuples { updates, ..WriteTuples::default() };
+        services.tuples.write_tuples(call(), write).await.expect("valid");
+        let check = async |with: &[&str]| {
+            let asked = key("document:plan#view@user:ada");
+            let resource = asked.resource;
+            let permission = asked.relation;
+            let subject = asked.subject;
+            let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
+            let state = QuestionState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
+            services.checks.check(call(), state, item, Explain::No).await.map(|answer| answer.answer.decision)
+        };
+        let member = ["group:eng#member@user:ada"];
+        assert_eq!(check(&[]).await, Ok(Decision::Denied));
+        assert_eq!(check(&member).await, Ok(Decision::Allowed));
+        assert_eq!(check(&[]).await, Ok(Decision::Denied));
+        let wrong = check(&["group:eng#member@group:eng"]).await.expect_err("the schema does not allow it");
+        assert_eq!(wrong.code, ErrorCode::InvalidSubjectType);
+
+        assert_eq!(found(&services, &[], None).await, Ok(vec![]));
+        let with = [member[0], "document:other#owner@user:ada"];
+        let first = found(&services, &with, None).await.expect("one of two").remove(0);
+        let second = found(&services, &with, Some(first.1.clone())).await.expect("the other").remove(0);
+        assert_ne!(first.0, second.0);
+        let other = found(&services, &member, Some(first.1)).await.expect_err("another question");
+        assert_eq!(other.code, ErrorCode::InvalidCursor);
+    }
+}

@@ -1,0 +1,106 @@
+//! The freshness that a client asks for, and the requirement on a view that follows from it and from its zookie.
+
+/// The freshness that a client asks for. The default is for requests that ask for none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum Consistency {
+    /// The state that this node has.
+    #[default]
+    MinimizeLatency,
+    /// Everything acknowledged before the request began.
+    FullyConsistent,
+    /// Everything up to this token.
+    AtLeastAsFresh(String),
+    /// The state at this token.
+    AtExactSnapshot(String),
+}
+
+impl Consistency {
+    /// The requirement on a view in a cluster whose relation to a zookie is `zookie_origin`.
+    ///
+    /// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
+    /// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
+    /// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
+    pub(crate) fn requirement(
+        &self,
+        zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
+    ) -> Result<Requirement, Error> {
+        match self {
+            Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
+            Self::FullyConsistent => Ok(Requirement::FullyConsistent),
+            Self::AtLeastAsFresh(token) => {
+                let zookie = match Zookie::decode(token) {
+                    Err(ZookieError::OfSpicedb) => return Ok(Requirement::FullyConsistent),
+                    decoded => decoded?,
+                };
+                match zookie_origin(zookie)? {
+                    ZookieOrigin::Shared => Ok(Requirement::AtLeastAsFresh(zookie.revision)),
+                    ZookieOrigin::Foreign => Ok(Requirement::FullyConsistent),
+                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+                }
+            }
+            Self::AtExactSnapshot(token) => {
+                let zookie = Zookie::decode(token)?;
+                match zookie_origin(zookie)? {
+                    ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
+                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+                    ZookieOrigin::Foreign => {
+                        const MESSAGE: &str = "this zookie is from another cluster, so it does not name a state of \
+                                               this one; use at_least_as_fresh, or a zookie of this cluster";
+                        Err(Error::new(ErrorCode::ForeignZookie, MESSAGE))
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The error for a zookie of the cluster that this one was restored from, if its state is not in the backup.
+pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
+    let message = format!(
+        "the zookie names revision {} of the cluster that this one was restored from, but the backup ends at {through}, \
+         so that state is lost. Read again without it, and use the new zookie",
+        zookie.revision
+    );
+    Error::new(ErrorCode::ZookieFromFuture, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_consistency::{Requirement, Zookie, ZookieError, ZookieOrigin};
+    use quorate_core::model::{Error, ErrorCode, Revision};
+
+    use super::*;
+
+    #[test]
+    fn a_requirement_follows_the_mode_and_the_lineage() {
+        let token =
+            |lineage| Zookie { lineage, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
+        let own = token(1);
+        let foreign = token(2);
+        let lost = token(3);
+        let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
+        let zookie_origin = |zookie: Zookie| match zookie.lineage {
+            1 => Ok(ZookieOrigin::Shared),
+            2 => Ok(ZookieOrigin::Foreign),
+            _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
+        };
+        let cases = [
+            (Consistency::default(), Ok(Requirement::MinimizeLatency)),
+            (Consistency::FullyConsistent, Ok(Requirement::FullyConsistent)),
+            (Consistency::AtLeastAsFresh(own.clone()), Ok(Requirement::AtLeastAsFresh(Revision::new(5)))),
+            (Consistency::AtLeastAsFresh(foreign.clone()), Ok(Requirement::FullyConsistent)),
+            (Consistency::AtExactSnapshot(own), Ok(Requirement::AtExactSnapshot(Revision::new(5)))),
+            (Consistency::AtExactSnapshot(foreign), Err(ErrorCode::ForeignZookie)),
+            (Consistency::AtLeastAsFresh(lost.clone()), Err(ErrorCode::ZookieFromFuture)),
+            (Consistency::AtExactSnapshot(lost), Err(ErrorCode::ZookieFromFuture)),
+            (Consistency::AtLeastAsFresh(spicedb.clone()), Ok(Requirement::FullyConsistent)),
+            (Consistency::AtExactSnapshot(spicedb), Err(ErrorCode::InvalidZookie)),
+            (Consistency::AtLeastAsFresh("GhUKEzE2".to_owned()), Err(ErrorCode::InvalidZookie)),
+            (Consistency::AtExactSnapshot(String::new()), Err(ErrorCode::InvalidZookie)),
+        ];
+        for (consistency, expected) in cases {
+            let found = consistency.requirement(zookie_origin).map_err(|error| error.code);
+            assert_eq!(found, expected, "{consistency:?}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Evaluates checks on one read context, on the calling thread: with or without explanations, one or many at once.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::engine::{self, Budget, CancelToken, CheckItem, Explanation, ExplanationLimits};
+use quorate_core::model::{Decision, Error, SubjectRef};
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::telemetry::part_of_trace;
+use quorate_storage::store::StorageTier;
+
+use crate::backend::{ReadContext, SchemaChoice};
+use crate::schema_cache::ReadySchema;
+
+/// Budget of a check on a network thread: some hundred microseconds, and a small part of its stack.
+const AT_ONCE_DEPTH: u32 = 64;
+const AT_ONCE_STEPS: u64 = 128;
+const AT_ONCE_CAVEAT_STEPS: u64 = 5_000;
+
+/// The answer to one item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ItemAnswer {
+    /// The decision.
+    pub decision: Decision,
+    /// The explanation, if requested. In a box, so that a thousand answers without one are small.
+    pub explained: Option<Box<Explained>>,
+}
+
+/// The explanation of a decision, and the schema that it is based on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explained {
+    /// The subject of the question.
+    pub subject: SubjectRef,
+    /// The explanation.
+    pub explanation: Explanation,
+    /// How long decision and explanation took.
+    pub took: Duration,
+    /// The text of the schema.
+    pub schema: Arc<str>,
+}
+
+/// The basis for one evaluation thread.
+pub(crate) struct EvaluationContext(pub(crate) ReadContext);
+
+impl EvaluationContext {
+    /// The version of the schema that judges `item`.
+    pub(crate) fn version(&self, item: &CheckItem) -> SchemaChoice {
+        self.0.version_of_check(&item.resource, &item.subject.object)
+    }
+
+    pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
+        #[cfg(feature = "mutants")]
+        if Mutant::StaleSchema.is_on()
+            && let Some(last) = self.0.last_schema()
+        {
+            return Ok(last);
+        }
+        self.0.ready(version)
+    }
+
+    /// The decision, if it needs next to no time, no disk, and little stack. All other cases, errors included, are left
+    /// to the pool.
+    pub(crate) fn at_once(&self, item: &CheckItem) -> Option<Decision> {
+        let version = self.version(item);
+        let ready =
+            if Mutant::StaleSchema.is_on() { self.ready(version).ok()? } else { self.0.ready_at_hand(version)? };
+        let budget = Budget {
+            max_depth: AT_ONCE_DEPTH,
+            max_steps: AT_ONCE_STEPS,
+            max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
+            cancel_token: CancelToken::default(),
+        };
+        let decide =
+            || part_of_trace!("evaluate").in_scope(|| self.decided(&ready, item, StorageTier::Memory, &budget));
+        catch_unwind(AssertUnwindSafe(decide)).ok()?.ok()
+    }
+
+    pub(crate) fn decided(
+        &self,
+        ready: &ReadySchema,
+        item: &CheckItem,
+        reach: StorageTier,
+        budget: &Budget,
+    ) -> Result<Decision, Error> {
+        #[cfg(feature = "mutants")]
+        let question = item.clone();
+        #[cfg(feature = "mutants")]
+        if Mutant::CacheWithoutIndex.is_on()
+            && let Some(known) = ready.decisions.lock().get(&question)
+        {
+            return Ok(known.clone());
+        }
+        let CheckItem { resource, permission, subject, context } = item;
+        let check_context = self.0.check_context(context.clone());
+        let tuples = self.0.view.reader(reach);
+        let outcome = engine::check(&ready.plan, &*tuples, resource, permission, subject, &check_context, budget)?;
+        #[cfg(feature = "mutants")]
+        ready.decisions.lock().insert(question, outcome.decision.clone());
+        Ok(outcome.decision)
+    }
+
+    /// Answers the items, with explanations if there is `room` for them.
+    pub(crate) fn answers(
+        &self,
+        items: &[CheckItem],
+        room: Option<ExplanationLimits>,
+        cancel_token: &CancelToken,
+    ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
+        let mut by_version: BTreeMap<SchemaChoice, Vec<usize>> = BTreeMap::new();
+        for (place, item) in items.iter().enumerate() {
+            by_version.entry(self.version(item)).or_default().push(place);
+        }
+        if let (Some((version, _)), true) = (by_version.first_key_value(), by_version.len() == 1) {
+            return self.answers_by(*version, items, room, cancel_token);
+        }
+        // During a rollout, two versions apply.
+        let mut answers: Vec<Option<Result<ItemAnswer, Error>>> = items.iter().map(|_| None).collect();
+        for (version, places) in by_version {
+            let own: Vec<CheckItem> = places.iter().map(|place| items[*place].clone()).collect();
+            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, room, cancel_token)?) {
+                answers[place] = Some(answer);
+            }
+        }
+        Ok(answers.into_iter().map(|answer| answer.expect("each item has one version")).collect())
+    }
+
+    /// Answers items that are all judged by one version.
+    fn answers_by(
+        &self,
+        version: SchemaChoice,
+        items: &[CheckItem],
+        room: Option<ExplanationLimits>,
+        cancel_token: &CancelToken,
+    ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
+        let ready = self.ready(version)?;
+        let budget = Budget::on_behalf_of(cancel_token.clone());
+        if let Some(room) = room {
+            return Ok(items.iter().map(|item| self.explained(&ready, item, room, &budget)).collect());
+        }
+        let outcomes =
+            engine::check_bulk(&ready.plan, &*self.0.view.tuples(), items, self.0.now, &self.0.suspended, &budget);
+        Ok(outcomes
+            .into_iter()
+            .map(|outcome| Ok(ItemAnswer { decision: outcome?.decision, explained: None }))
+            .collect())
+    }
+
+    pub(crate) fn explained(
+        &self,
+        ready: &ReadySchema,
+        item: &CheckItem,
+        room: ExplanationLimits,
+        budget: &Budget,
+    ) -> Result<ItemAnswer, Error> {
+        let begin = Instant::now();
+        let tuples = self.0.view.tuples();
+        let (outcome, explanation) =
+            engine::explain(&ready.plan, &*tuples, item, self.0.now, &self.0.suspended, budget, room)?;
+        let subject = item.subject.clone();
+        let schema = Arc::clone(&ready.text);
+        let explained = Explained { subject, explanation, took: begin.elapsed(), schema };
+        Ok(ItemAnswer { decision: outcome.decision, explained: Some(Box::new(explained)) })
+    }
+}

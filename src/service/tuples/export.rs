@@ -1,0 +1,78 @@
+//! Exports: all tuples, or those that match a filter, in large pages from one view. A cursor continues at the same
+//! state, on any node.
+
+use futures::future::BoxFuture;
+use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
+use quorate_core::model::{Error, Tuple, TupleFilter, limits};
+use tokio::sync::mpsc;
+
+use super::pages::{Extent, PAGES_AHEAD};
+use super::read::scope;
+use super::{TupleService, pages, validation};
+use crate::backend::ReadContext;
+use crate::cursor::{Cursor, Digest, StreamPosition};
+use crate::request_digest::PagedRead;
+use crate::stream_sender::StreamSender;
+use crate::{Call, Consistency};
+
+/// An export.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ExportTuples {
+    /// The required freshness. Ignored if there is a cursor.
+    pub consistency: Consistency,
+    /// The filter; `None` for all tuples.
+    pub filter: Option<TupleFilter>,
+    /// The most tuples in one page; 0 for the maximum.
+    pub page_tuples: usize,
+    /// Continues after the page with this cursor, at the same state. The filter must be the same.
+    pub cursor: Option<String>,
+}
+
+/// One page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExportPage {
+    /// The tuples; never empty.
+    pub tuples: Vec<Tuple>,
+    /// The cursor for what follows the last of them. Opaque.
+    pub cursor: String,
+}
+
+/// The answer to an export.
+#[derive(Debug)]
+pub struct ExportStream {
+    /// The state that is exported.
+    pub zookie: Zookie,
+    /// The floor that made the request stricter.
+    pub raised: Option<RaisedFloor>,
+    /// The pages. The stream ends after the last one, or after an error. Dropping it ends the export.
+    pub pages: mpsc::Receiver<Result<ExportPage, Error>>,
+}
+
+impl TupleService {
+    /// Exports tuples.
+    pub fn export_tuples(&self, call: Call, request: ExportTuples) -> BoxFuture<'_, Result<ExportStream, Error>> {
+        Box::pin(async move {
+            validation::check_limit(request.page_tuples, limits::EXPORT_PAGE)?;
+            if let Some(filter) = &request.filter {
+                validation::check_filter_shape(filter)?;
+            }
+            let digest = Digest::of(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
+            let cursor = request.cursor.as_deref();
+            let scope = request.filter.as_ref().map_or(AnswerTypes::Everything, scope);
+            let (read_context, place) =
+                self.backend.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
+            let ReadContext { view, zookie, raised, .. } = read_context;
+            let after = place.map(StreamPosition::tuple).transpose()?;
+            let page_tuples = if request.page_tuples == 0 { limits::EXPORT_PAGE } else { request.page_tuples };
+            let shape = move |tuples: Vec<Tuple>| {
+                let last = tuples.last().expect("a page has tuples");
+                let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(last.key.clone())).encode();
+                ExportPage { tuples, cursor }
+            };
+            let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_terms(call, pages::ADVICE));
+            let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
+            tokio::spawn(pager.run(outlet, Extent { after, page_tuples, limit: usize::MAX }, shape));
+            Ok(ExportStream { zookie, raised, pages })
+        })
+    }
+}
