@@ -43,13 +43,13 @@ pub trait ChangeSource: Send + Sync {
 
     /// Like [`ChangeSource::changes`], but from memory alone; `None` if a disk must be read. Takes microseconds, so
     /// that thousands of watchers at the end need no thread of their own for changes that do not concern them.
-    fn remembered(&self, store: StoreId, after: Revision, most: usize) -> Result<Option<Changes>, Error>;
+    fn remembered(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Option<Changes>, Error>;
 
-    /// Returns the transactions of `store` after `after`: at most `most`, and fewer if they are large. Reads a disk:
+    /// Returns the transactions of `store` after `after`: at most `max_records`, and fewer if they are large. Reads a disk:
     /// not for network threads.
     ///
     /// `RevisionExpired` where the changelog does not go back that far.
-    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error>;
+    fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error>;
 
     /// A time after which no change of `store` was made that has expired from history. Reads a disk.
     fn expired_until(&self, store: StoreId) -> Result<TimestampMs, Error>;
@@ -86,12 +86,12 @@ impl ReplicaChanges {
         Self { store, applied, removed, retain: Duration::ZERO, recent: Mutex::default() }
     }
 
-    fn read(&self, id: StoreId, after: Revision, through: Revision, most: usize) -> Result<Changes, Error> {
+    fn read(&self, id: StoreId, after: Revision, through: Revision, max_records: usize) -> Result<Changes, Error> {
         let mut records = Vec::new();
         let mut updates = 0;
         let mut cut = false;
         self.store.changes(id, after, through, &mut |at, record| {
-            cut = records.len() == most || updates >= KEPT_UPDATES;
+            cut = records.len() == max_records || updates >= KEPT_UPDATES;
             if cut {
                 return ControlFlow::Break(());
             }
@@ -126,7 +126,7 @@ impl ChangeSource for ReplicaChanges {
         .boxed()
     }
 
-    fn remembered(&self, store: StoreId, after: Revision, most: usize) -> Result<Option<Changes>, Error> {
+    fn remembered(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Option<Changes>, Error> {
         let applied = self.applied.borrow().revision;
         if after >= applied {
             return Ok(Some(Changes { records: Vec::new(), through: after }));
@@ -136,16 +136,16 @@ impl ChangeSource for ReplicaChanges {
         if after < oldest {
             return Err(StoreError::Expired { asked: after, oldest }.into());
         }
-        Ok(self.recent.lock().get(store, after, applied, most))
+        Ok(self.recent.lock().get(store, after, applied, max_records))
     }
 
-    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error> {
-        if let Some(known) = self.remembered(store, after, most)? {
+    fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error> {
+        if let Some(known) = self.remembered(store, after, max_records)? {
             return Ok(known);
         }
         let applied = self.applied.borrow().revision;
         // Two threads may read the same records; `extend` ignores the second copy.
-        let read = self.read(store, after, applied, most)?;
+        let read = self.read(store, after, applied, max_records)?;
         self.recent.lock().extend(store, after, &read);
         Ok(read)
     }
@@ -174,18 +174,18 @@ struct ChangelogCache {
 
 impl ChangelogCache {
     /// The records of `store` in `(after, through]`, if all of them are in memory.
-    fn get(&self, store: StoreId, after: Revision, through: Revision, most: usize) -> Option<Changes> {
-        self.by_store.get(&store)?.get(after, through, most)
+    fn get(&self, store: StoreId, after: Revision, through: Revision, max_records: usize) -> Option<Changes> {
+        self.by_store.get(&store)?.get(after, through, max_records)
     }
 
     /// Adds `read`, which covers `(after, read.through]` in `store`, as far as it is newer than the records in memory.
     fn extend(&mut self, store: StoreId, after: Revision, read: &Changes) {
         self.by_store.entry(store).or_insert_with(|| ChangelogTail::at(after)).extend(after, read);
-        self.make_room();
+        self.evict();
     }
 
     /// Removes the oldest records first, whatever their store, and the stores that were not watched for longest.
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         while self.by_store.len() > KEPT_STORES {
             let idle = self.by_store.iter().min_by_key(|(_, end)| end.through).map(|(store, _)| *store);
             let Some(idle) = idle else { break };
@@ -215,13 +215,13 @@ impl ChangelogTail {
         Self { from: revision, through: revision, records: VecDeque::new(), updates: 0 }
     }
 
-    fn get(&self, after: Revision, through: Revision, most: usize) -> Option<Changes> {
+    fn get(&self, after: Revision, through: Revision, max_records: usize) -> Option<Changes> {
         if after < self.from || through > self.through {
             return None;
         }
         let begin = self.records.partition_point(|(at, _)| *at <= after);
         let end = self.records.partition_point(|(at, _)| *at <= through);
-        let records: Vec<Change> = self.records.range(begin..end).take(most).cloned().collect();
+        let records: Vec<Change> = self.records.range(begin..end).take(max_records).cloned().collect();
         let through = match records.last() {
             Some((last, _)) if records.len() < end - begin => *last,
             Some(_) | None => through,

@@ -188,13 +188,13 @@ pub struct ViewRequirements {
 }
 
 impl ViewRequirements {
-    /// The demand of a request that no floor concerns.
+    /// The requirements of a request that no floor concerns.
     #[must_use]
     pub fn unraised(requirement: Requirement, beside: Option<Requirement>, ceiling: Duration) -> Self {
         Self { steps: Constraints::new(requirement, beside, ceiling).steps(), raised: None }
     }
 
-    /// The demand of a request about `scope` under `floors`, on a node with this `ceiling`.
+    /// The requirements of a request about `scope` under `floors`, on a node with this `ceiling`.
     pub fn raised(
         floors: &Floors,
         scope: &AnswerTypes<'_>,
@@ -246,7 +246,7 @@ mod tests {
     }
 
     /// The steps for a request about a type with this floor, or with none, and whether the floor raised them.
-    fn demand(
+    fn requirements(
         floor: Option<Floor>,
         requirement: Requirement,
         beside: Option<Requirement>,
@@ -343,16 +343,16 @@ mod tests {
         ];
         for (requirement, beside, expected) in cases {
             for (floor, (steps, raised)) in columns.into_iter().zip(expected) {
-                let found = demand(floor, *requirement, *beside);
+                let found = requirements(floor, *requirement, *beside);
                 assert_eq!(found, Ok((steps.to_vec(), *raised)), "{requirement:?} {beside:?} {floor:?}");
             }
         }
         // An exact state cannot be raised; without a floor, only a node that knows the recent floors may return it.
         let exact = AtExactSnapshot(Z);
         for beside in [None, Some(within(1)), Some(MaxLag(3))] {
-            assert_eq!(demand(None, exact, beside), Ok((vec![AtLeastAsFresh(Z), within(10), exact], false)));
+            assert_eq!(requirements(None, exact, beside), Ok((vec![AtLeastAsFresh(Z), within(10), exact], false)));
             for floor in columns.into_iter().flatten() {
-                let refused = demand(floor.into(), exact, beside).unwrap_err();
+                let refused = requirements(floor.into(), exact, beside).unwrap_err();
                 assert!(matches!(&refused, BelowFloor::ExactSnapshot { floor: f, .. } if *f == floor), "{refused}");
             }
         }
@@ -362,7 +362,8 @@ mod tests {
     fn what_must_be_answered_locally_is_raised_to_what_can_be_or_refused() {
         for requirement in [Requirement::MinimizeLatency, Requirement::AtLeastAsFresh(Z)] {
             let last = |floor, bound| {
-                demand(floor, requirement, Some(locally(bound))).map(|(steps, raised)| (*steps.last().unwrap(), raised))
+                requirements(floor, requirement, Some(locally(bound)))
+                    .map(|(steps, raised)| (*steps.last().unwrap(), raised))
             };
             assert_eq!(last(None, 99), Ok((locally(10), false)));
             assert_eq!(last(Some(Floor::MaxStaleness(seconds(5))), 8), Ok((locally(5), true)));

@@ -1,4 +1,4 @@
-//! Turns the demands of a request into a view at one index that satisfies them.
+//! Turns the requirements of a request into a view at one index that satisfies them.
 //!
 //! Must not know evaluation. What cannot be satisfied before the deadline is an error, never an older view.
 
@@ -7,6 +7,8 @@ mod changelog;
 mod floors;
 #[cfg(test)]
 mod fuzz;
+mod replica_age;
+mod requirement;
 mod timeline;
 mod view_source;
 mod views;
@@ -15,7 +17,7 @@ pub use backup_views::BackupViews;
 pub use changelog::{Change, ChangeSource, Changes, ReplicaChanges};
 pub use floors::{AnswerTypes, BelowFloor, RaisedFloor, ViewRequirements};
 pub use quorate_convert::{ZedToken, Zookie, ZookieError, is_of_spicedb};
+pub use requirement::Requirement;
 pub use timeline::revision_at;
-pub use view_source::Requirement;
 pub use view_source::{ViewSource, ZookieOrigin};
 pub use views::{ReplicaViews, StalenessOptions};

@@ -8,7 +8,7 @@ use quorate_core::model::{Error, Floors, Revision, StoreId, SuspensionHistory, T
 use quorate_raft::{FeatureLevel, Shadow};
 use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
 
-use crate::Zookie;
+use crate::{Requirement, Zookie};
 
 /// The relation of a zookie to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,34 +69,10 @@ pub trait ViewSource: Send + Sync {
         Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
     }
 
-    /// The time for judging expiration: this node's clock, but at least the largest leader time in the applied state,
+    /// The time that expirations are compared with: this node's clock, but at least the largest leader time in the applied state,
     /// so that no slow clock lets a relationship outlive its time.
     fn now(&self) -> TimestampMs;
 
-    /// The largest leader time in the applied state. Later entries are judged by no earlier time.
+    /// The largest leader time in the applied state. Later entries are applied with no earlier time.
     fn log_time(&self) -> TimestampMs;
-}
-
-// What a read demands: the table of the consistency contract as a type.
-
-/// The required freshness of a view. The revisions come from verified zookies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Requirement {
-    /// Linearizable: every write acknowledged before the request began is seen.
-    FullyConsistent,
-    /// At this revision or later.
-    AtLeastAsFresh(Revision),
-    /// At exactly this revision.
-    AtExactSnapshot(Revision),
-    /// No older than this when the view is taken, by this node's own clock.
-    MaxStaleness {
-        /// The maximum age.
-        bound: Duration,
-        /// Whether an older state is an error, instead of a reason to ask the leader.
-        local_only: bool,
-    },
-    /// At most this many log entries behind what was committed when the request began.
-    MaxLag(u64),
-    /// The state that this node has applied, if it is not older than the node's ceiling.
-    MinimizeLatency,
 }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
 use quorate_raft::{
     AppliedMark, ClusterSettings, FeatureLevel, FloorTable, PreviousCluster, ReadIndex, Replica, RunningShadows,
@@ -21,8 +20,9 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::Instrument as _;
 
-use crate::Zookie;
-use crate::view_source::{Requirement, ViewSource, ZookieOrigin};
+use crate::replica_age::ReplicaAge;
+use crate::view_source::{ViewSource, ZookieOrigin};
+use crate::{Requirement, Zookie};
 
 /// How long a read waits for a revision before it asks the leader whether that revision exists at all.
 const LOCAL_WAIT: Duration = Duration::from_millis(100);
@@ -83,27 +83,29 @@ impl ReplicaViews {
 
     /// Waits until this node has applied everything that was committed when it started, as a quorum confirms. A node
     /// that was away does not know what it missed, and its latest state may be days old. Until it has caught up, it
-    /// returns no view whose freshness it must judge itself. Also returns when the replica ends, which applies nothing
+    /// returns no view whose freshness it must verify itself. Also returns when the replica ends, which applies nothing
     /// any more.
-    pub async fn catch_up(&self) {
-        let mut applied = self.applied.clone();
-        let caught_up = async {
-            loop {
-                match self.confirm(monotonic() + CATCH_UP_TRY).await {
-                    Ok(revision) => {
-                        log_info!(%revision, "caught up with the cluster");
-                        return;
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut applied = self.applied.clone();
+            let caught_up = async {
+                loop {
+                    match self.confirm(monotonic() + CATCH_UP_TRY).await {
+                        Ok(revision) => {
+                            log_info!(%revision, "caught up with the cluster");
+                            return;
+                        }
+                        Err(error) => log_info!(%error, "not caught up with the cluster yet"),
                     }
-                    Err(error) => log_info!(%error, "not caught up with the cluster yet"),
+                    tokio::time::sleep(CATCH_UP_PAUSE).await;
                 }
-                tokio::time::sleep(CATCH_UP_PAUSE).await;
+            };
+            tokio::select! {
+                () = caught_up => {}
+                // Returns only when the sender is gone, and that ends with the replica.
+                _ = applied.wait_for(|_| false) => {}
             }
-        };
-        tokio::select! {
-            () = caught_up => {}
-            // Returns only when the sender is gone, and that ends with the replica.
-            _ = applied.wait_for(|_| false) => {}
-        }
+        })
     }
 
     /// Whether default reads are answered from this node's own state.
@@ -113,14 +115,16 @@ impl ReplicaViews {
     }
 
     /// Confirms the age of the state periodically, so that reads within a bound need not wait. Ends with the replica.
-    pub async fn keep_fresh(&self) {
-        let mut ticks = tokio::time::interval(self.freshness_poll);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while self.applied.has_changed().is_ok() {
-            ticks.tick().await;
-            // Errors are ignored: reads that need a confirmation ask for it themselves.
-            let _ = self.confirm(monotonic() + CATCH_UP_TRY).await;
-        }
+    pub fn keep_fresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut ticks = tokio::time::interval(self.freshness_poll);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            while self.applied.has_changed().is_ok() {
+                ticks.tick().await;
+                // Errors are ignored: reads that need a confirmation ask for it themselves.
+                let _ = self.confirm(monotonic() + CATCH_UP_TRY).await;
+            }
+        })
     }
 
     /// Fails if this node was removed: it receives no more changes, so its state is no answer to any request.
@@ -181,8 +185,8 @@ impl ReplicaViews {
         if Mutant::SkipWait.is_on() {
             return Ok(self.applied.borrow().revision);
         }
-        let patience = deadline.min(monotonic() + LOCAL_WAIT);
-        if let Ok(applied) = self.applied_at_least(revision, patience).await {
+        let local_deadline = deadline.min(monotonic() + LOCAL_WAIT);
+        if let Ok(applied) = self.applied_at_least(revision, local_deadline).await {
             return Ok(applied);
         }
         let confirmed = self.read_index.get(deadline).await?;
@@ -294,8 +298,9 @@ impl ViewSource for ReplicaViews {
             const MESSAGE: &str = "this node has no data of its cluster yet; ask another one";
             return Err(Error::new(ErrorCode::Unavailable, MESSAGE));
         }
-        let kin = previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == zookie.lineage);
-        Ok(match kin {
+        let previous =
+            previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == zookie.lineage);
+        Ok(match previous {
             None => ZookieOrigin::Foreign,
             Some(PreviousCluster { through, .. }) if zookie.revision <= through => ZookieOrigin::Shared,
             Some(PreviousCluster { through, .. }) => ZookieOrigin::Lost { through },
@@ -308,38 +313,6 @@ impl ViewSource for ReplicaViews {
 
     fn log_time(&self) -> TimestampMs {
         self.applied.borrow().cluster_time
-    }
-}
-
-// The maximum possible age of a node's own state, by its own monotonic clock and nothing else.
-//
-// A node notes the time, asks for a read index, and waits until it has applied that index. From then on its state is
-// known to hold everything that was acknowledged before the noted time. No wall clock is compared with another one,
-// and no lease is trusted: the leader confirmed itself with a quorum after the time was noted.
-
-/// The known limit for the age of this node's state.
-#[derive(Debug, Default)]
-pub(crate) struct ReplicaAge {
-    /// Everything acknowledged before this moment has been applied here. Never goes back.
-    as_of: Mutex<Option<BootInstant>>,
-}
-
-impl ReplicaAge {
-    /// Records that everything acknowledged before `asked` has been applied.
-    pub(crate) fn confirm(&self, asked: BootInstant) {
-        let mut as_of = self.as_of.lock();
-        *as_of = Some(as_of.map_or(asked, |known| known.max(asked)));
-    }
-
-    /// The maximum possible age of the state; `None` if it was never confirmed.
-    pub(crate) fn age(&self) -> Option<Duration> {
-        let as_of = *self.as_of.lock();
-        as_of.map(BootInstant::age)
-    }
-
-    /// Whether the state is known to be no older than `bound`.
-    pub(crate) fn is_within(&self, bound: Duration) -> bool {
-        self.age().is_some_and(|age| age <= bound)
     }
 }
 
@@ -364,17 +337,5 @@ mod tests {
         // Less than one attempt takes.
         tokio::time::timeout(CATCH_UP_TRY / 2, stopped).await.expect("it ends with the replica");
         assert!(!views.is_fresh());
-    }
-
-    #[test]
-    fn a_state_is_as_old_as_its_youngest_confirmation() {
-        let freshness = ReplicaAge::default();
-        assert!(!freshness.is_within(Duration::MAX), "nothing was confirmed");
-        let before = |seconds| BootInstant::ago(Duration::from_secs(seconds));
-        freshness.confirm(before(20));
-        assert!(!freshness.is_within(Duration::from_secs(19)) && freshness.is_within(Duration::from_secs(600)));
-        freshness.confirm(before(10));
-        freshness.confirm(before(15));
-        assert!(freshness.is_within(Duration::from_secs(14)), "a confirmation that comes late takes nothing back");
     }
 }

@@ -18,7 +18,7 @@ pub struct Call {
     pub stream_deadline: Option<Instant>,
     /// The greatest age of the state that answers it, whatever else it asks for.
     pub staleness: StalenessBound,
-    /// The released version of the schema that judges it; `None` for the active one.
+    /// The released version of the schema that it is evaluated under; `None` for the active one.
     pub version: Option<SchemaVersionId>,
     /// What it says about the past.
     pub past: Past,
@@ -27,7 +27,7 @@ pub struct Call {
 /// What a call says about the past. The default says nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Past {
-    /// The time that stands for an exact zookie. Expirations are judged by it, too.
+    /// The time that stands for an exact zookie. Expirations are compared with it, too.
     pub at: Option<TimestampMs>,
     /// Whether the call says that it is about the past, with a key that may. Nobody is let in by its answer, so what
     /// protects the present, such as floors, does not apply.

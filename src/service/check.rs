@@ -27,7 +27,7 @@ const ITEMS_AT_ONCE: usize = 256;
 const PARTS_AT_ONCE: usize = 4;
 
 /// Limit for the explanation of one check. A larger one is cut, and marked as such: the answer must fit a message.
-const ROOM: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
+const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
 /// Nodes of all explanations of a bulk check together.
 const EXPLAINED_NODES_OF_BULK: usize = 20_000;
 
@@ -107,7 +107,7 @@ impl CheckService {
         })
     }
 
-    /// Answers one question from a given basis.
+    /// Answers one question from a given read context.
     pub(crate) async fn check_from(
         &self,
         call: Call,
@@ -115,7 +115,7 @@ impl CheckService {
         item: CheckItem,
         explain: Explain,
     ) -> Result<CheckAnswer, Error> {
-        let picked = self.shadows.pick(&read_context, &item);
+        let sample = self.shadows.sample(&read_context, &item);
         let zookie = read_context.zookie;
         let raised = read_context.raised.clone();
         let part = EvaluationContext(read_context);
@@ -123,10 +123,10 @@ impl CheckService {
         if explain == Explain::No
             && self.backend.pool.has_time()
             && monotonic() < call.deadline
-            && let Some(decision) = part.at_once(&item)
+            && let Some(decision) = part.decide_inline(&item)
         {
             METRICS.checks.inc();
-            self.shadows.try_picked(picked, &decision);
+            self.shadows.submit_sample(sample, &decision);
             let unexplained = decision_log::note([(&item, Some(&decision))]);
             self.note_paths(call, &part.0, unexplained).await;
             return Ok(CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie, raised });
@@ -136,7 +136,7 @@ impl CheckService {
             let budget = Budget::on_behalf_of(cancel_token.clone());
             let ready = part.ready(part.version(&item))?;
             match explain {
-                Explain::Yes => part.explained(&ready, &item, ROOM, &budget),
+                Explain::Yes => part.explained(&ready, &item, EXPLANATION_LIMITS, &budget),
                 Explain::No => {
                     let decision = part.decided(&ready, &item, StorageTier::Disk, &budget)?;
                     Ok(ItemAnswer { decision, explained: None })
@@ -145,7 +145,7 @@ impl CheckService {
         };
         let answer = self.backend.pool.evaluate(call.deadline, evaluate).await?;
         METRICS.checks.inc();
-        self.shadows.try_picked(picked, &answer.decision);
+        self.shadows.submit_sample(sample, &answer.decision);
         if let Some((read_context, item)) = recorded.as_deref() {
             let unexplained = decision_log::note([(item, Some(&answer.decision))]);
             self.note_paths(call, read_context, unexplained).await;
@@ -183,13 +183,13 @@ impl CheckService {
             let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
             let scope = AnswerTypes::Types(types.into_iter().collect());
             let read_context = self.backend.read_context_of_question(call, state, scope).await?;
-            let room = match explain {
+            let explanation_limits = match explain {
                 Explain::No => None,
                 Explain::Yes => {
                     self.check_explained_schema(call, &read_context, count).await?;
                     Some(ExplanationLimits {
-                        nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, ROOM.nodes),
-                        bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(ROOM.bytes),
+                        nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, EXPLANATION_LIMITS.nodes),
+                        bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(EXPLANATION_LIMITS.bytes),
                     })
                 }
             };
@@ -208,7 +208,9 @@ impl CheckService {
                         read_context.clone()
                     });
                     let items = Arc::clone(items);
-                    let answer = move |cancel_token: &CancelToken| part.answers(&items[places], room, cancel_token);
+                    let answer = move |cancel_token: &CancelToken| {
+                        part.answers(&items[places], explanation_limits, cancel_token)
+                    };
                     self.backend.pool.evaluate(call.deadline, answer).await
                 })
                 .buffered(PARTS_AT_ONCE)
@@ -218,7 +220,7 @@ impl CheckService {
                 })
                 .await?;
             METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-            self.shadows.try_some(read_context, items, &answers);
+            self.shadows.sample_bulk(read_context, items, &answers);
             self.note_paths(call, read_context, decision_log::note_all(items, &answers)).await;
             Ok(BulkCheckAnswer { answers, zookie, raised })
         })
@@ -232,12 +234,12 @@ impl CheckService {
             Ok(read_context.schema()?.text.len().max(rolled_out.map_or(0, |ready| ready.text.len())))
         };
         let bytes = self.backend.pool.run(call.deadline, longest).await?;
-        let most = limits::EXPLAIN_SCHEMA_BYTES;
-        if bytes.saturating_mul(count) <= most {
+        let max_bytes = limits::EXPLAIN_SCHEMA_BYTES;
+        if bytes.saturating_mul(count) <= max_bytes {
             return Ok(());
         }
         let message = format!(
-            "the answer would contain the schema of {bytes} bytes {count} times, but its limit is {most} bytes; ask for \
+            "the answer would contain the schema of {bytes} bytes {count} times, but its limit is {max_bytes} bytes; ask for \
              traces of fewer checks at once"
         );
         Err(Error::new(ErrorCode::ResourceExhausted, message))

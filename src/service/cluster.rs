@@ -9,7 +9,10 @@ use futures::stream::BoxStream;
 use quorate_core::model::{Error, Locality, PlaceName, Revision};
 use quorate_runtime::telemetry::{Sample, Warning};
 
-use crate::{FeatureLevel, Footprint, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress, SourceSummary};
+use crate::{
+    BackupStream, FeatureLevel, Footprint, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress,
+    SourceSummary,
+};
 
 /// A cluster was formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,8 +237,8 @@ pub trait ClusterAdmin: Send + Sync {
         SourceSummary::default()
     }
 
-    /// Asks each other member for its status, for at most `patience`. The reports are messages of the API.
-    fn ask_members(&self, patience: Duration) -> BoxFuture<'_, Vec<MemberReport>>;
+    /// Asks each other member for its status, for at most `timeout`. The reports are messages of the API.
+    fn ask_members(&self, timeout: Duration) -> BoxFuture<'_, Vec<MemberReport>>;
 
     /// The id and progress of this node, for every response; `None` while it is not a member. Must cost nothing.
     fn position(&self) -> Option<NodePosition>;
@@ -255,44 +258,4 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Writes a snapshot and removes the log that it covers.
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>>;
-}
-
-// Backups as a use case: what a node provides of its state.
-
-/// A file of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupFile {
-    /// Its name, without any folder.
-    pub name: String,
-    /// Its length.
-    pub bytes: u64,
-    /// Its BLAKE3 hash.
-    pub blake3: [u8; 32],
-}
-
-/// The content of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupManifest {
-    /// The lineage of the cluster.
-    pub lineage: u64,
-    /// The node that made the backup.
-    pub node_id: u64,
-    /// The index of the state.
-    pub revision: Revision,
-    /// The term of the entry at this index.
-    pub term: u64,
-    /// The oldest revision that can be read in it.
-    pub oldest: Revision,
-    /// The hash chain at the index, in hexadecimal.
-    pub state_hash: String,
-    /// The files, sorted by name.
-    pub files: Vec<BackupFile>,
-}
-
-/// A backup that is streamed to the client. Dropping it cancels the backup.
-pub struct BackupStream {
-    /// The content of the backup.
-    pub manifest: BackupManifest,
-    /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
-    pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
 }

@@ -80,9 +80,9 @@ impl CounterService {
         key: Option<IdempotencyKey>,
     ) -> Result<WriteReceipt, Error> {
         let request = keyed(key, RepeatableWrite::Counter { name: name.as_str(), filter: filter.as_ref() });
-        let judged = match &filter {
-            Some(filter) => self.judge_filter(call, filter).await?,
-            None => Precheck::InOrder(()),
+        let precheck = match &filter {
+            Some(filter) => self.validate_filter(call, filter).await?,
+            None => Precheck::Valid(()),
         };
         let change = |()| {
             let name = name.clone();
@@ -91,9 +91,9 @@ impl CounterService {
             ChangeCounter { store: call.store, name, filter, request }
         };
         let ProposalResult { revision, repeated, outcome } =
-            self.backend.settle(call, request.as_ref(), judged, change).await?;
+            self.backend.propose_or_replay(call, request.as_ref(), precheck, change).await?;
         match outcome {
-            Ok(()) => self.backend.written(call.store, revision, repeated),
+            Ok(()) => self.backend.receipt(call.store, revision, repeated),
             Err(CounterRefusal::Exists) => Err(counter_exists(&name, &filter.unwrap_or_default())),
             Err(CounterRefusal::Unknown) => Err(unknown_counter(&name)),
             Err(CounterRefusal::TooMany { limit }) => {
@@ -104,11 +104,11 @@ impl CounterService {
     }
 
     /// Refuses names that the latest schema does not define: they are most likely misspelt.
-    async fn judge_filter(&self, call: Call, filter: &TupleFilter) -> Result<Precheck<()>, Error> {
+    async fn validate_filter(&self, call: Call, filter: &TupleFilter) -> Result<Precheck<()>, Error> {
         let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
         let filter = filter.clone();
-        let judge = move || Ok(read_context.schema()?.schema().check_filter(&filter).into());
-        self.backend.pool.run(call.deadline, judge).await
+        let validate = move || Ok(read_context.schema()?.schema().check_filter(&filter).into());
+        self.backend.pool.run(call.deadline, validate).await
     }
 
     /// Counts the relationships that match the counter's filter, in the latest state.
@@ -162,10 +162,10 @@ fn piece(
     filter: &TupleFilter,
     after: Option<&TupleKey>,
     now: TimestampMs,
-    most: usize,
+    max_rows: usize,
 ) -> Result<Piece, Error> {
     let mut live = 0;
-    let last = view.tuples().scan_some(filter, after, most, &mut |row| {
+    let last = view.tuples().scan_some(filter, after, max_rows, &mut |row| {
         live += u64::from(!row.tuple.qualifiers.expired(now));
         ControlFlow::Continue(())
     })?;

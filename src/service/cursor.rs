@@ -45,7 +45,7 @@ pub(crate) struct Digest([u8; DIGEST_BYTES]);
 
 impl Digest {
     /// The digest of a request to `store`.
-    pub(crate) fn of(store: StoreId, asked: PagedRead<'_>) -> Self {
+    pub(crate) fn new(store: StoreId, asked: PagedRead<'_>) -> Self {
         let mut digest = [0; DIGEST_BYTES];
         digest.copy_from_slice(&blake3::hash(&asked.to_json(store)).as_bytes()[..DIGEST_BYTES]);
         Self(digest)
@@ -93,7 +93,7 @@ pub(crate) enum StreamPosition {
     /// All changes up to the state of the cursor, and some updates of the next transaction.
     Changes {
         /// The number of these updates.
-        told: u64,
+        reported: u64,
     },
 }
 
@@ -154,9 +154,9 @@ impl Cursor {
             return None;
         }
         let mut rest = body.get(1..)?;
-        let lineage = u64::from_be_bytes(take(&mut rest)?);
-        let revision = Revision::new(u64::from_be_bytes(take(&mut rest)?));
-        let digest = Digest(take(&mut rest)?);
+        let lineage = u64::from_be_bytes(read_array(&mut rest)?);
+        let revision = Revision::new(u64::from_be_bytes(read_array(&mut rest)?));
+        let digest = Digest(read_array(&mut rest)?);
         let after = StreamPosition::parse(&mut rest)?;
         rest.is_empty().then_some(Self { lineage, revision, digest, after })
     }
@@ -238,9 +238,9 @@ impl StreamPosition {
     fn encode(&self, bytes: &mut Vec<u8>) {
         match self {
             Self::Deletion => bytes.push(AFTER_DELETION),
-            Self::Changes { told } => {
+            Self::Changes { reported } => {
                 bytes.push(AFTER_CHANGES);
-                bytes.extend(told.to_be_bytes());
+                bytes.extend(reported.to_be_bytes());
             }
             Self::Candidates { walked_at: TimestampMs(millis), count } => {
                 bytes.push(AFTER_CANDIDATES);
@@ -266,11 +266,11 @@ impl StreamPosition {
     }
 
     fn parse(rest: &mut &[u8]) -> Option<Self> {
-        match take::<1>(rest)? {
+        match read_array::<1>(rest)? {
             [AFTER_TUPLE] => {
-                let [resource_type, resource_id, relation] = [take_text(rest)?, take_text(rest)?, take_text(rest)?];
+                let [resource_type, resource_id, relation] = [read_text(rest)?, read_text(rest)?, read_text(rest)?];
                 let [subject_type, subject_id, subject_relation] =
-                    [take_text(rest)?, take_text(rest)?, take_text(rest)?];
+                    [read_text(rest)?, read_text(rest)?, read_text(rest)?];
                 Some(Self::Tuple(TupleKey {
                     resource: ObjectRef::kept(resource_type, resource_id).ok()?,
                     relation: RelationName::kept(relation).ok()?,
@@ -278,24 +278,24 @@ impl StreamPosition {
                 }))
             }
             [AFTER_CANDIDATES] => Some(Self::Candidates {
-                walked_at: TimestampMs(u64::from_be_bytes(take(rest)?)),
-                count: u64::from_be_bytes(take(rest)?),
+                walked_at: TimestampMs(u64::from_be_bytes(read_array(rest)?)),
+                count: u64::from_be_bytes(read_array(rest)?),
             }),
             [AFTER_DELETION] => Some(Self::Deletion),
-            [AFTER_CHANGES] => Some(Self::Changes { told: u64::from_be_bytes(take(rest)?) }),
+            [AFTER_CHANGES] => Some(Self::Changes { reported: u64::from_be_bytes(read_array(rest)?) }),
             _ => None,
         }
     }
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+fn read_array<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (taken, left) = rest.split_first_chunk::<N>()?;
     *rest = left;
     Some(*taken)
 }
 
-fn take_text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
-    let length = usize::from(u16::from_be_bytes(take(rest)?));
+fn read_text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
+    let length = usize::from(u16::from_be_bytes(read_array(rest)?));
     let (taken, left) = rest.split_at_checked(length)?;
     *rest = left;
     std::str::from_utf8(taken).ok()
@@ -320,7 +320,7 @@ mod tests {
         Cursor {
             lineage: 11,
             revision: Revision::new(12),
-            digest: Digest::of(StoreId::DEFAULT, PagedRead::Export { filter: Some(&filter) }),
+            digest: Digest::new(StoreId::DEFAULT, PagedRead::Export { filter: Some(&filter) }),
             after: StreamPosition::Tuple(TupleKey {
                 resource: ObjectRef::new("document", "a").expect("valid"),
                 relation: RelationName::new("viewer").expect("valid"),
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn a_cursor_survives_the_round_trip() {
         let candidates = StreamPosition::Candidates { walked_at: TimestampMs(7), count: 8 };
-        let others = [candidates, StreamPosition::Deletion, StreamPosition::Changes { told: 9 }]
+        let others = [candidates, StreamPosition::Deletion, StreamPosition::Changes { reported: 9 }]
             .map(|after| Cursor { after, ..cursor("") });
         for cursor in others.into_iter().chain([cursor(""), cursor("member")]) {
             assert_eq!(Cursor::decode(&cursor.encode()), Ok(cursor));
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn the_cursors_of_a_lookup_are_those_that_are_encoded_one_by_one() {
         let zookie = Zookie { lineage: 11, shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
-        let digest = Digest::of(StoreId::DEFAULT, EVERYTHING);
+        let digest = Digest::new(StoreId::DEFAULT, EVERYTHING);
         let walked_at = TimestampMs(1_700_000_000_000);
         let cursors = LookupCursors::new(zookie, digest, walked_at);
         for count in [0, 1, 500, u64::MAX] {
@@ -371,12 +371,12 @@ mod tests {
     #[test]
     fn a_cursor_belongs_to_one_cluster_and_one_request() {
         let cursor = cursor("");
-        let other = Digest::of(StoreId::new(2), EVERYTHING);
+        let other = Digest::new(StoreId::new(2), EVERYTHING);
         assert_eq!(cursor.belongs(11, cursor.digest), Ok(()));
         for refused in [cursor.belongs(12, cursor.digest), cursor.belongs(11, other)] {
             assert_eq!(refused.expect_err("foreign").code, ErrorCode::InvalidCursor);
         }
-        assert_ne!(Digest::of(StoreId::DEFAULT, EVERYTHING), other);
+        assert_ne!(Digest::new(StoreId::DEFAULT, EVERYTHING), other);
     }
 
     proptest! {

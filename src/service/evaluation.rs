@@ -15,9 +15,9 @@ use crate::backend::{ReadContext, SchemaChoice};
 use crate::schema_cache::ReadySchema;
 
 /// Budget of a check on a network thread: some hundred microseconds, and a small part of its stack.
-const AT_ONCE_DEPTH: u32 = 64;
-const AT_ONCE_STEPS: u64 = 128;
-const AT_ONCE_CAVEAT_STEPS: u64 = 5_000;
+const INLINE_DEPTH: u32 = 64;
+const INLINE_STEPS: u64 = 128;
+const INLINE_CAVEAT_STEPS: u64 = 5_000;
 
 /// The answer to one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,11 +41,11 @@ pub struct Explained {
     pub schema: Arc<str>,
 }
 
-/// The basis for one evaluation thread.
+/// A read context, for one evaluation thread.
 pub(crate) struct EvaluationContext(pub(crate) ReadContext);
 
 impl EvaluationContext {
-    /// The version of the schema that judges `item`.
+    /// The version of the schema that evaluates `item`.
     pub(crate) fn version(&self, item: &CheckItem) -> SchemaChoice {
         self.0.version_of_check(&item.resource, &item.subject.object)
     }
@@ -62,14 +62,14 @@ impl EvaluationContext {
 
     /// The decision, if it needs next to no time, no disk, and little stack. All other cases, errors included, are left
     /// to the pool.
-    pub(crate) fn at_once(&self, item: &CheckItem) -> Option<Decision> {
+    pub(crate) fn decide_inline(&self, item: &CheckItem) -> Option<Decision> {
         let version = self.version(item);
         let ready =
-            if Mutant::StaleSchema.is_on() { self.ready(version).ok()? } else { self.0.ready_at_hand(version)? };
+            if Mutant::StaleSchema.is_on() { self.ready(version).ok()? } else { self.0.cached_schema(version)? };
         let budget = Budget {
-            max_depth: AT_ONCE_DEPTH,
-            max_steps: AT_ONCE_STEPS,
-            max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
+            max_depth: INLINE_DEPTH,
+            max_steps: INLINE_STEPS,
+            max_caveat_steps: INLINE_CAVEAT_STEPS,
             cancel_token: CancelToken::default(),
         };
         let decide =
@@ -101,11 +101,11 @@ impl EvaluationContext {
         Ok(outcome.decision)
     }
 
-    /// Answers the items, with explanations if there is `room` for them.
+    /// Answers the items, with explanations if there is `limits` for them.
     pub(crate) fn answers(
         &self,
         items: &[CheckItem],
-        room: Option<ExplanationLimits>,
+        limits: Option<ExplanationLimits>,
         cancel_token: &CancelToken,
     ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
         let mut by_version: BTreeMap<SchemaChoice, Vec<usize>> = BTreeMap::new();
@@ -113,31 +113,31 @@ impl EvaluationContext {
             by_version.entry(self.version(item)).or_default().push(place);
         }
         if let (Some((version, _)), true) = (by_version.first_key_value(), by_version.len() == 1) {
-            return self.answers_by(*version, items, room, cancel_token);
+            return self.answers_by(*version, items, limits, cancel_token);
         }
         // During a rollout, two versions apply.
         let mut answers: Vec<Option<Result<ItemAnswer, Error>>> = items.iter().map(|_| None).collect();
         for (version, places) in by_version {
             let own: Vec<CheckItem> = places.iter().map(|place| items[*place].clone()).collect();
-            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, room, cancel_token)?) {
+            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, limits, cancel_token)?) {
                 answers[place] = Some(answer);
             }
         }
         Ok(answers.into_iter().map(|answer| answer.expect("each item has one version")).collect())
     }
 
-    /// Answers items that are all judged by one version.
+    /// Answers items that are all evaluated under one version.
     fn answers_by(
         &self,
         version: SchemaChoice,
         items: &[CheckItem],
-        room: Option<ExplanationLimits>,
+        limits: Option<ExplanationLimits>,
         cancel_token: &CancelToken,
     ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
         let ready = self.ready(version)?;
         let budget = Budget::on_behalf_of(cancel_token.clone());
-        if let Some(room) = room {
-            return Ok(items.iter().map(|item| self.explained(&ready, item, room, &budget)).collect());
+        if let Some(limits) = limits {
+            return Ok(items.iter().map(|item| self.explained(&ready, item, limits, &budget)).collect());
         }
         let outcomes =
             engine::check_bulk(&ready.plan, &*self.0.view.tuples(), items, self.0.now, &self.0.suspended, &budget);
@@ -151,13 +151,13 @@ impl EvaluationContext {
         &self,
         ready: &ReadySchema,
         item: &CheckItem,
-        room: ExplanationLimits,
+        limits: ExplanationLimits,
         budget: &Budget,
     ) -> Result<ItemAnswer, Error> {
         let begin = Instant::now();
         let tuples = self.0.view.tuples();
         let (outcome, explanation) =
-            engine::explain(&ready.plan, &*tuples, item, self.0.now, &self.0.suspended, budget, room)?;
+            engine::explain(&ready.plan, &*tuples, item, self.0.now, &self.0.suspended, budget, limits)?;
         let subject = item.subject.clone();
         let schema = Arc::clone(&ready.text);
         let explained = Explained { subject, explanation, took: begin.elapsed(), schema };

@@ -12,7 +12,6 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -25,6 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
 
 use crate::load_shedding::{AdmissionControl, LoadShedder};
+use crate::runtime_lag::RuntimeLag;
 
 /// Limit of waiting evaluations, besides the running ones: it bounds their memory. Their waiting time is bounded too.
 const WAITING: usize = 4_096;
@@ -111,7 +111,7 @@ impl EvaluationPool {
                 .name(format!("evaluate-{number}"))
                 .stack_size(STACK_BYTES)
                 .spawn(move || {
-                    give_way();
+                    lower_priority();
                     process_queue(&jobs);
                 })
                 .expect("a node that cannot start its threads at the start of its life cannot serve");
@@ -124,11 +124,11 @@ impl EvaluationPool {
     /// Whether the network threads have time for work that needs next to none. If they are late for anything, they have
     /// not: then all evaluations wait for a thread of the pool.
     pub(crate) fn has_time(&self) -> bool {
-        self.queue.is_some() && self.network.is_there()
+        self.queue.is_some() && self.network.has_time()
     }
 
-    /// The door, which can refuse requests for this pool before they are read.
-    pub(crate) fn door(&self) -> AdmissionControl {
+    /// The admission control, which can refuse requests for this pool before they are read.
+    pub(crate) fn admission_control(&self) -> AdmissionControl {
         AdmissionControl::new(Arc::clone(&self.wait))
     }
 
@@ -148,38 +148,38 @@ impl EvaluationPool {
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         const BUSY: &str = "this node has more evaluations waiting than it can serve; slow down and try again";
-        let place = Arc::clone(&self.admitted).try_acquire_owned();
-        let place = place.map_err(|_| {
+        let permit = Arc::clone(&self.admitted).try_acquire_owned();
+        let permit = permit.map_err(|_| {
             METRICS.evaluations_refused.inc();
             Error::new(ErrorCode::ResourceExhausted, BUSY)
         })?;
-        self.answer(place, deadline, SheddingPolicy::Bounded, work).await
+        self.answer(permit, deadline, SheddingPolicy::Bounded, work).await
     }
 
     /// Runs the next step of a stream that was admitted before: if no permit is free, it waits for one.
-    pub(crate) async fn go_on<T, W>(&self, deadline: Instant, work: W) -> Result<T, Error>
+    pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        let place = timeout_at(deadline.into(), Arc::clone(&self.admitted).acquire_owned()).await;
-        let place = place.map_err(|_| Error::new(ErrorCode::DeadlineExceeded, LATE))?;
-        let place = place.map_err(|_| Error::new(ErrorCode::Internal, BROKEN))?;
-        self.answer(place, deadline, SheddingPolicy::UntilDeadline, work).await
+        let permit = timeout_at(deadline.into(), Arc::clone(&self.admitted).acquire_owned()).await;
+        let permit = permit.map_err(|_| Error::new(ErrorCode::DeadlineExceeded, LATE))?;
+        let permit = permit.map_err(|_| Error::new(ErrorCode::Internal, BROKEN))?;
+        self.answer(permit, deadline, SheddingPolicy::UntilDeadline, work).await
     }
 
     async fn answer<T, W>(
         &self,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
         deadline: Instant,
-        patience: SheddingPolicy,
+        policy: SheddingPolicy,
         work: W,
     ) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        // With a single thread, no caller can leave meanwhile. Also, its time may be simulated, which the waiter's
+        // With a single thread, no caller can leave meanwhile. Also, its time may be simulated, which the cancel token's
         // clock does not know.
         let Some(queue) = &self.queue else { return work(&CancelToken::default()) };
         let counted = EvaluationCount::new();
@@ -189,7 +189,7 @@ impl EvaluationPool {
         let began = Instant::now();
         let queued = self.wait.enter(began);
         let turn = queued.turn();
-        let can_be_shed = patience == SheddingPolicy::Bounded;
+        let can_be_shed = policy == SheddingPolicy::Bounded;
         // The span begins here: waiting for a thread is a part of it.
         let span = part_of_trace!("evaluate");
         let job = Box::new(move || {
@@ -201,14 +201,14 @@ impl EvaluationPool {
                     let _ = answer.send(result); // The caller may have gone.
                 }
             }
-            drop((place, counted, span));
+            drop((permit, counted, span));
         });
         queue.push(job);
         // If all threads are busy for long, only the waiting callers watch the queue.
-        let mut look = began + self.wait.shortest();
+        let mut next_check = began + self.wait.shortest();
         let mut sheddable = can_be_shed;
         loop {
-            let until = if sheddable { deadline.min(look) } else { deadline };
+            let until = if sheddable { deadline.min(next_check) } else { deadline };
             match timeout_at(until.into(), &mut answered).await {
                 Ok(Ok(result)) => return result,
                 Ok(Err(_)) if turn.shed() => return Err(self.wait.shed()),
@@ -219,7 +219,7 @@ impl EvaluationPool {
                     let now = Instant::now();
                     let allowed = self.wait.allowed(now);
                     if now.saturating_duration_since(began) < allowed {
-                        look = began + allowed;
+                        next_check = began + allowed;
                         continue;
                     }
                     if turn.shed() {
@@ -259,7 +259,7 @@ impl Drop for EvaluationCount {
 
 /// Gives this thread a smaller share of the processor than those that serve the network and the log. Nice values end at
 /// 19: if the process already has that, all threads are equal.
-fn give_way() {
+fn lower_priority() {
     // On other systems the call applies to the whole process (nice(2), "C library/kernel differences").
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICE) {
@@ -279,69 +279,6 @@ fn process_queue(jobs: &Jobs) {
             jobs.changed.wait(&mut waiting);
         }
     }
-}
-
-// Event-loop lag of the network threads: a timer that fires late means overload.
-// The timer fires when one of them polls for events, as it also does for messages. It runs only while somebody asks.
-
-/// Interval of the timer.
-const TIMER_INTERVAL: Duration = Duration::from_millis(5);
-/// How late it may be: far less than a heartbeat may, and more than a short burst makes it.
-const LATE_TIMER: Duration = Duration::from_millis(20);
-
-/// Measures whether the network threads have time.
-#[derive(Debug)]
-pub(crate) struct RuntimeLag {
-    origin: Instant,
-    /// When the timer fired last, in microseconds since `origin`.
-    last: AtomicU64,
-    /// Whether it was late then.
-    late: AtomicBool,
-    /// Whether anybody has asked since.
-    asked: AtomicBool,
-    runs: AtomicBool,
-}
-
-impl Default for RuntimeLag {
-    fn default() -> Self {
-        let last = AtomicU64::new(0);
-        let origin = Instant::now();
-        Self { origin, last, late: AtomicBool::new(false), asked: AtomicBool::new(false), runs: AtomicBool::new(false) }
-    }
-}
-
-impl RuntimeLag {
-    /// Whether there is time now. Must be called on one of the network threads.
-    pub(crate) fn is_there(self: &Arc<Self>) -> bool {
-        if !self.asked.load(Ordering::Relaxed) {
-            self.asked.store(true, Ordering::Relaxed);
-        }
-        if !self.runs.load(Ordering::Acquire) && !self.runs.swap(true, Ordering::AcqRel) {
-            self.last.store(self.now(), Ordering::Relaxed);
-            tokio::spawn(Arc::clone(self).watch());
-        }
-        !self.late.load(Ordering::Relaxed) && !is_late(self.now().saturating_sub(self.last.load(Ordering::Relaxed)))
-    }
-
-    async fn watch(self: Arc<Self>) {
-        while self.asked.swap(false, Ordering::Relaxed) {
-            let began = self.now();
-            tokio::time::sleep(TIMER_INTERVAL).await;
-            let now = self.now();
-            self.late.store(is_late(now.saturating_sub(began)), Ordering::Relaxed);
-            self.last.store(now, Ordering::Relaxed);
-        }
-        self.runs.store(false, Ordering::Release);
-    }
-
-    fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX)
-    }
-}
-
-/// Whether this is too long between two times that the timer fires.
-fn is_late(micros: u64) -> bool {
-    Duration::from_micros(micros) > TIMER_INTERVAL + LATE_TIMER
 }
 
 #[cfg(test)]
@@ -420,11 +357,11 @@ mod tests {
         let pool = EvaluationPool::new(1, LONG);
         let all = u32::try_from(pool.admitted.available_permits()).expect("small");
         let taken = pool.admitted.clone().try_acquire_many_owned(all).expect("free");
-        let step = pool.go_on(Instant::now() + Duration::from_millis(20), |_: &CancelToken| Ok(()));
+        let step = pool.resume_evaluation(Instant::now() + Duration::from_millis(20), |_: &CancelToken| Ok(()));
         assert_eq!(step.await.expect_err("full").code, ErrorCode::DeadlineExceeded);
         let step = tokio::spawn({
             let pool = pool.clone();
-            async move { pool.go_on(soon(), |_: &CancelToken| Ok(7)).await }
+            async move { pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7)).await }
         });
         tokio::task::yield_now().await;
         drop(taken);
@@ -454,18 +391,19 @@ mod tests {
                 let _ = gate.recv();
                 Ok(())
             };
-            async move { pool.go_on(soon(), wait).await }
+            async move { pool.resume_evaluation(soon(), wait).await }
         });
         has_started.await.expect("it runs");
         let shed = pool.run(soon(), || Ok(())).await.expect_err("the only thread is held");
         assert_eq!(shed.code, ErrorCode::ResourceExhausted);
         assert!(shed.retry_after.is_some());
         // The next step of something that has begun is not shed.
-        let step = tokio::time::timeout(Duration::from_millis(150), pool.go_on(soon(), |_: &CancelToken| Ok(())));
+        let step =
+            tokio::time::timeout(Duration::from_millis(150), pool.resume_evaluation(soon(), |_: &CancelToken| Ok(())));
         assert!(step.await.is_err(), "it still waits");
         release.send(()).expect("held");
         held.await.expect("joins").expect("it ends");
-        assert_eq!(pool.go_on(soon(), |_: &CancelToken| Ok(7)).await, Ok(7));
+        assert_eq!(pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7)).await, Ok(7));
     }
 
     #[cfg(target_os = "linux")]
@@ -497,30 +435,5 @@ mod tests {
             Ok(sink(std::ptr::from_ref(std::hint::black_box(&top)) as usize, DEEP))
         });
         assert!(sunk.await.expect("the stack is deep enough") > 1);
-    }
-
-    /// Asks until the answer is `expected`; the test's time limit is that of the whole.
-    async fn until(time: &Arc<RuntimeLag>, expected: bool) {
-        while time.is_there() != expected {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn a_thread_that_is_held_has_no_time_until_it_is_free_again() {
-        let time = Arc::<RuntimeLag>::default();
-        assert!(time.is_there());
-        // The only thread is busy, which is noticed at once.
-        let held = Instant::now();
-        while held.elapsed() < TIMER_INTERVAL + LATE_TIMER + Duration::from_millis(5) {
-            std::hint::spin_loop();
-        }
-        assert!(!time.is_there());
-        until(&time, true).await;
-        // The timer ends when nobody asks; the next call starts another.
-        while time.runs.load(Ordering::Acquire) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        assert!(time.is_there() && time.runs.load(Ordering::Acquire));
     }
 }

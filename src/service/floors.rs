@@ -1,4 +1,4 @@
-//! Floors as use cases: reading and replacing them. Their effect on a request is determined with its basis.
+//! Floors as use cases: reading and replacing them. Their effect on a request is determined with its read context.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorate_core::model::{Error, ErrorCode, Floor, Floors, Revision, TypeName, l
 use quorate_raft::{FloorRefusal, SetFloors};
 
 use crate::Call;
-use crate::backend::{Backend, settled};
+use crate::backend::{Backend, proposal_result};
 
 /// The floors in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,9 +52,9 @@ impl FloorService {
         Box::pin(async move {
             check(&floors)?;
             let set = SetFloors { store: call.store, replaces: version, floors };
-            let set = settled::<SetFloors>(self.backend.propose(call, set.into()).await?)?;
+            let set = proposal_result::<SetFloors>(self.backend.propose(call, set.into()).await?)?;
             match set.outcome {
-                Ok(()) => Ok(self.backend.written(call.store, set.revision, set.repeated)?.zookie),
+                Ok(()) => Ok(self.backend.receipt(call.store, set.revision, set.repeated)?.zookie),
                 Err(FloorRefusal::Changed { current }) => {
                     let message = format!(
                         "the floors were not changed: their version is {current}, but the change is based on {version}; read \
@@ -73,9 +73,9 @@ impl FloorService {
 
 fn check(floors: &BTreeMap<TypeName, Floor>) -> Result<(), Error> {
     let count = floors.len();
-    let most = limits::FLOORS_PER_STORE;
-    if count > most {
-        let message = format!("the request has {count} floors, but the limit is {most}");
+    let max_floors = limits::FLOORS_PER_STORE;
+    if count > max_floors {
+        let message = format!("the request has {count} floors, but the limit is {max_floors}");
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
     for (name, floor) in floors {
@@ -88,3 +88,6 @@ fn check(floors: &BTreeMap<TypeName, Floor>) -> Result<(), Error> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,6 +13,7 @@
 //! A request is answered from one view, and every answer carries the zookie of that view.
 
 mod backend;
+mod backup;
 mod call;
 mod check;
 mod cluster;
@@ -23,14 +24,13 @@ mod enforcement;
 mod evaluation;
 mod evaluation_pool;
 mod floors;
-#[cfg(test)]
-mod floors_tests;
 mod history;
 mod load_shedding;
 mod lookup;
 pub mod openfga;
 mod playground;
 mod request_digest;
+mod runtime_lag;
 mod schema;
 mod schema_cache;
 mod schema_releases;
@@ -41,20 +41,21 @@ mod shadow;
 mod sources;
 mod stores;
 mod stream_sender;
-#[cfg(test)]
-mod stream_tests;
 mod suspensions;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tests;
 mod tuples;
 mod watch;
 
 pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
+pub use backup::{BackupFile, BackupManifest, BackupStream};
 pub use call::{Call, Past, StalenessBound};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{
-    BackupFile, BackupManifest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress,
-    JoinStage, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
+    ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, MemberStatus, NodePosition, NodeState,
+    SnapshotTaken, Work,
 };
 pub use consistency::Consistency;
 pub use counters::{Count, CounterService};

@@ -198,18 +198,18 @@ mod tests {
     #[test]
     fn the_door_is_closed_while_what_comes_out_of_a_standing_queue_is_late() {
         let wait = LoadShedder::new(BURST);
-        let door = AdmissionControl::new(Arc::clone(&wait));
+        let admission = AdmissionControl::new(Arc::clone(&wait));
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let enter = |ms| wait.enter(at(ms));
         let mut queue: Vec<QueuedJob> = [0, 10, 1_030, 1_060].map(enter).into();
-        assert!(queue.remove(0).begin(at(900), true) && door.is_open(at(900)), "a burst");
-        assert!(!queue.remove(0).begin(at(1_090), true) && !door.is_open(at(1_090)), "it stands");
-        assert_eq!(door.0.shed().code, ErrorCode::ResourceExhausted);
-        assert!(queue.remove(0).begin(at(1_100), true) && !door.is_open(at(1_100)), "it waited 70 ms");
+        assert!(queue.remove(0).begin(at(900), true) && admission.is_open(at(900)), "a burst");
+        assert!(!queue.remove(0).begin(at(1_090), true) && !admission.is_open(at(1_090)), "it stands");
+        assert_eq!(admission.0.shed().code, ErrorCode::ResourceExhausted);
+        assert!(queue.remove(0).begin(at(1_100), true) && !admission.is_open(at(1_100)), "it waited 70 ms");
         let last = enter(1_070);
-        assert!(queue.remove(0).begin(at(1_105), true) && door.is_open(at(1_105)), "it waited 45 ms");
-        assert!(!last.begin(at(1_200), true) && door.is_open(at(1_200)), "nobody waits");
+        assert!(queue.remove(0).begin(at(1_105), true) && admission.is_open(at(1_105)), "it waited 45 ms");
+        assert!(!last.begin(at(1_200), true) && admission.is_open(at(1_200)), "nobody waits");
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl LookupResources {
         let consistency = &self.consistency;
         let context = &self.context.to_string();
         let limit = self.limit;
-        let digest = Digest::of(call.store, PagedRead::Resources { names, consistency, context, limit });
+        let digest = Digest::new(call.store, PagedRead::Resources { names, consistency, context, limit });
         digest.under(call.version).at(call.past.at).with(&self.contextual)
     }
 }
@@ -160,7 +160,7 @@ impl LookupService {
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
                 ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
             };
-            // Results beyond the limit must not be judged.
+            // Results beyond the limit must not be evaluated.
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let cursors = LookupCursors::new(zookie, digest, walked_at);
             let next = move |mut lookup: ResourceLookup,

@@ -146,10 +146,10 @@ mod tests {
         let folder = tempfile::tempdir_in(".").expect("a folder");
         std::fs::write(folder.path().join("s.zed"), "definition user {}").expect("writable");
         let main = format!("schemaFile: {}/s.zed", folder.path().file_name().expect("a name").display());
-        let report = services.playground.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("judged");
+        let report = services.playground.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("validated");
         assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
         let files = sent(&[("a.yaml", &main), ("s.zed", "\ndefinition user { relation own: nobody }")]);
-        let problem = services.playground.validate_files(call(), files).await.expect("judged").problems.remove(0);
+        let problem = services.playground.validate_files(call(), files).await.expect("validated").problems.remove(0);
         assert_eq!((problem.file, problem.line, problem.column), (Some("s.zed".into()), Some(2), Some(33)));
     }
 

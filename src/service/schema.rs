@@ -1,4 +1,4 @@
-//! The schema: written whole, judged against the one that it replaces and against the data.
+//! The schema: written whole, validated against the one that it replaces and against the data.
 
 mod orphans;
 mod plan;
@@ -23,10 +23,10 @@ use crate::backend::{Backend, Precheck, ReadContext, keyed};
 use crate::openfga::OpenfgaService;
 use crate::request_digest::RepeatableWrite;
 use crate::schema_text::{read_written, shown, unreadable_at};
-use crate::tuples::prescan::moved_on;
+use crate::tuples::prescan::advance_scan;
 use crate::{Call, Consistency, WriteReceipt, openfga};
 
-/// How often a change is judged at most, if others keep coming first.
+/// How often a change is validated at most, if others keep coming first.
 const ATTEMPTS: usize = 5;
 
 /// The active schema.
@@ -102,25 +102,25 @@ impl SchemaService {
             for attempt in 0..ATTEMPTS {
                 // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply, the
                 // log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
-                let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
-                let judged = self.judge_schema(call, &new, judge_by).await?;
+                let clock = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
+                let validated = self.validate_change(call, &new, clock).await?;
                 let mut guards = Vec::new();
-                let change = |judged: ValidSchemaChange| {
-                    guards = judged.guards;
+                let change = |validated: ValidSchemaChange| {
+                    guards = validated.guards;
                     quorate_raft::WriteSchema {
                         store: call.store,
-                        replaces: judged.replaces,
+                        replaces: validated.replaces,
                         orphan_guards: guards.iter().map(|guard| guard.filter.clone()).collect(),
-                        judged_at: judged.at,
-                        expired_by: judged.expired_by,
+                        judged_at: validated.at,
+                        expired_by: validated.expired_by,
                         text: text.clone(),
                         request: keyed.clone(),
                     }
                 };
                 let ProposalResult { revision, repeated, outcome } =
-                    self.backend.settle(call, keyed.as_ref(), judged, change).await?;
+                    self.backend.propose_or_replay(call, keyed.as_ref(), validated, change).await?;
                 match outcome {
-                    Ok(()) => return Ok((self.backend.written(call.store, revision, repeated)?, None)),
+                    Ok(()) => return Ok((self.backend.receipt(call.store, revision, repeated)?, None)),
                     Err(SchemaRefusal::Outdated) => {}
                     Err(SchemaRefusal::WouldOrphan { position, example }) => {
                         let guard = usize::try_from(position).ok().and_then(|position| guards.get(position));
@@ -137,24 +137,24 @@ impl SchemaService {
         })
     }
 
-    /// Judges a change against the latest schema and all data of one state. Apply checks what is written after that.
+    /// Validates a change against the latest schema and all data of one state. Apply checks what is written after that.
     /// Relationships that have expired do not prevent a change.
-    pub(crate) async fn judge_schema(
+    pub(crate) async fn validate_change(
         &self,
         call: Call,
         new: &Arc<Schema>,
-        judge_by: ExpirationClock,
+        clock: ExpirationClock,
     ) -> Result<Precheck<ValidSchemaChange>, Error> {
         // Only the latest schema determines which relationships can exist; with an older one, guards would be missing.
         let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
-        let now = match judge_by {
+        let now = match clock {
             ExpirationClock::OwnClock => read_context.now,
             ExpirationClock::LogTime => self.backend.views()?.log_time(),
         };
         let new = Arc::clone(new);
         let level = self.backend.views()?.level();
         let changes = self.backend.changes()?;
-        let judge = move || {
+        let validate = move || {
             if let Some(reason) = unreadable_at(level, &new) {
                 let message = format!("the schema was not changed: {reason}");
                 return Ok(Precheck::Refused(Error::new(ErrorCode::SchemaParse, message)));
@@ -162,14 +162,14 @@ impl SchemaService {
             if let Some((rollout, _)) = read_context.rollout() {
                 return Ok(Precheck::Refused(under_way(rollout.version)));
             }
-            let current = read_context.in_force()?;
+            let current = read_context.active_schema()?;
             let view = &read_context.view;
             if call.language == Language::Openfga {
                 // A model ignores the relationships that it does not accept, so they cannot prevent it.
-                let replaces = read_context.judged_by(current.revision);
+                let replaces = read_context.validation_revision(current.revision);
                 let at = view.revision();
                 let expired_by = TimestampMs(0);
-                return Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards: Vec::new(), at, expired_by }));
+                return Ok(Precheck::Valid(ValidSchemaChange { replaces, guards: Vec::new(), at, expired_by }));
             }
             if let Some(refused) = never_allowed(current.schema(), &new).into_iter().next() {
                 let message = format!("the schema was not changed: {}", refused.what);
@@ -188,13 +188,13 @@ impl SchemaService {
             }
             let at = {
                 let filters = FilterIndex::new(guards.iter().map(|guard| &guard.filter).enumerate());
-                moved_on(&*changes, call.store, view.revision(), &filters, call.deadline)
+                advance_scan(&*changes, call.store, view.revision(), &filters, call.deadline)
             };
-            let replaces = read_context.judged_by(current.revision);
+            let replaces = read_context.validation_revision(current.revision);
             let expired_by = orphans.expired_by;
-            Ok(Precheck::InOrder(ValidSchemaChange { replaces, guards, at, expired_by }))
+            Ok(Precheck::Valid(ValidSchemaChange { replaces, guards, at, expired_by }))
         };
-        self.backend.pool.run(call.deadline, judge).await
+        self.backend.pool.run(call.deadline, validate).await
     }
 
     /// Reads the latest schema: an older text is of no use for changing it.
@@ -216,7 +216,7 @@ impl SchemaService {
     }
 }
 
-/// The time by which expiration is judged.
+/// The time that expirations are compared with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ExpirationClock {
     /// This node's clock, or the log's time if that is later.
@@ -227,7 +227,7 @@ pub(crate) enum ExpirationClock {
 
 /// A change that can be made, as far as this node knows.
 pub(crate) struct ValidSchemaChange {
-    /// The revision by which apply knows the versions that relationships were judged by at that time.
+    /// The revision by which apply knows the versions that relationships were validated by at that time.
     pub(crate) replaces: Option<Revision>,
     /// The guards, which no relationship may match.
     pub(crate) guards: Vec<OrphanFilter>,
@@ -354,12 +354,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_that_comes_second_is_judged_against_the_first() {
+    async fn a_change_that_comes_second_is_validated_against_the_first() {
         let (node, services) = TestNode::start();
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let first = format!("{SCHEMA} definition folder {{ relation parent: user }}");
         node.others.lock().push_back(schema_change(&node, &first));
-        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("judged anew");
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("validated anew");
         assert_eq!(services.schemas.read_schema(call()).await.expect("written").text.as_ref(), SCHEMA);
     }
 }

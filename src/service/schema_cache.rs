@@ -70,7 +70,7 @@ struct Key {
 
 impl Key {
     /// The active version in `view`.
-    fn in_force(store: StoreId, view: &dyn ReadView) -> Result<Self, StoreError> {
+    fn active(store: StoreId, view: &dyn ReadView) -> Result<Self, StoreError> {
         Ok(Self { store, revision: view.metadata().schema_revision()?, beside: None })
     }
 
@@ -102,8 +102,8 @@ struct Entry {
 
 impl SchemaCache {
     /// The active schema in `view`. Reads storage and may parse: not for network threads.
-    pub(crate) fn of(&self, store: StoreId, view: &dyn ReadView) -> Result<Arc<ReadySchema>, Error> {
-        self.ready(Key::in_force(store, view)?, || Self::make(view))
+    pub(crate) fn active(&self, store: StoreId, view: &dyn ReadView) -> Result<Arc<ReadySchema>, Error> {
+        self.ready(Key::active(store, view)?, || Self::make(view))
     }
 
     /// The schema that the entry at `kept_at` kept, for relationships as the active one in `view` allows them.
@@ -122,13 +122,13 @@ impl SchemaCache {
     }
 
     fn ready(&self, key: Key, make: impl FnOnce() -> Result<ReadySchema, Error>) -> Result<Arc<ReadySchema>, Error> {
-        if let Some(found) = self.take_hit(key) {
+        if let Some(found) = self.lookup(key) {
             return Ok(found);
         }
         let turn = self.turn(key);
         let made = {
             let _turn = turn.lock();
-            self.take_hit(key).map_or_else(|| make().map(|ready| self.insert(key, Arc::new(ready))), Ok)
+            self.lookup(key).map_or_else(|| make().map(|ready| self.insert(key, Arc::new(ready))), Ok)
         };
         self.making.lock().retain(|(other, _)| *other != key);
         made
@@ -167,7 +167,7 @@ impl SchemaCache {
     fn make_kept(&self, store: StoreId, view: &dyn ReadView, kept_at: Revision) -> Result<ReadySchema, Error> {
         let missing = || Error::new(ErrorCode::Internal, format!("the schema stored at {kept_at} is missing"));
         let stored = view.metadata().kept_schema(kept_at)?.ok_or_else(missing)?;
-        let current = self.of(store, view)?;
+        let current = self.active(store, view)?;
         // A kept schema does not record its language, which is that of its store.
         let language = if current.model.is_some() { Language::Openfga } else { stored.language };
         let stored = StoredSchema { language, ..stored };
@@ -176,13 +176,13 @@ impl SchemaCache {
     }
 
     /// The active schema, if it is ready already. Neither parses nor waits for a thread that does.
-    pub(crate) fn known(&self, store: StoreId, view: &dyn ReadView) -> Option<Arc<ReadySchema>> {
-        self.take_hit(Key::in_force(store, view).ok()?)
+    pub(crate) fn cached_active(&self, store: StoreId, view: &dyn ReadView) -> Option<Arc<ReadySchema>> {
+        self.lookup(Key::active(store, view).ok()?)
     }
 
     /// The model that the entry at `at` wrote, if it is ready already.
-    pub(crate) fn known_model(&self, store: StoreId, at: Revision) -> Option<Arc<ReadySchema>> {
-        self.take_hit(Key::model(store, at))
+    pub(crate) fn cached_model(&self, store: StoreId, at: Revision) -> Option<Arc<ReadySchema>> {
+        self.lookup(Key::model(store, at))
     }
 
     /// The model with this id, if it is ready already.
@@ -193,13 +193,13 @@ impl SchemaCache {
     }
 
     /// The version that the entry at `kept_at` kept, if it is ready already.
-    pub(crate) fn known_kept(
+    pub(crate) fn cached_kept(
         &self,
         store: StoreId,
         view: &dyn ReadView,
         kept_at: Revision,
     ) -> Option<Arc<ReadySchema>> {
-        self.take_hit(Key::kept(store, view, kept_at).ok()?)
+        self.lookup(Key::kept(store, view, kept_at).ok()?)
     }
 
     /// The version that was used last, for a deliberate bug: another one may be in force.
@@ -208,7 +208,7 @@ impl SchemaCache {
         self.entries.lock().last().map(|entry| Arc::clone(&entry.ready))
     }
 
-    fn take_hit(&self, key: Key) -> Option<Arc<ReadySchema>> {
+    fn lookup(&self, key: Key) -> Option<Arc<ReadySchema>> {
         let mut entries = self.entries.lock();
         let at = entries.iter().rposition(|entry| entry.key == key)?;
         // The last position is by far the most common one, and then nothing moves.
@@ -255,15 +255,15 @@ mod tests {
         for n in 0..KEPT {
             cache.insert(key(n), ready(1));
         }
-        assert!(cache.take_hit(key(0)).is_some());
+        assert!(cache.lookup(key(0)).is_some());
         cache.insert(key(KEPT), ready(1));
-        assert!(cache.take_hit(key(0)).is_some(), "was used");
-        assert!(cache.take_hit(key(1)).is_none(), "was the oldest");
+        assert!(cache.lookup(key(0)).is_some(), "was used");
+        assert!(cache.lookup(key(1)).is_none(), "was the oldest");
         assert_eq!(cache.entries.lock().len(), KEPT);
         cache.insert(key(KEPT + 1), ready(KEPT_TEXT_BYTES - 2));
         assert_eq!(cache.entries.lock().len(), 3, "two small ones have room beside it");
         cache.insert(key(KEPT + 2), ready(2 * KEPT_TEXT_BYTES));
-        assert!(cache.take_hit(key(KEPT + 2)).is_some(), "the one in use is kept whatever its size");
+        assert!(cache.lookup(key(KEPT + 2)).is_some(), "the one in use is kept whatever its size");
         assert_eq!(cache.entries.lock().len(), 1);
     }
 
@@ -272,7 +272,7 @@ mod tests {
         let cache = SchemaCache::default();
         let key = |store| Key { store: StoreId::new(store), revision: Some(Revision::new(1)), beside: None };
         cache.insert(key(1), ready(1));
-        assert!(cache.take_hit(key(2)).is_none());
+        assert!(cache.lookup(key(2)).is_none());
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
         let cache = SchemaCache::default();
         let first = view(1);
         let second = view(2);
-        let ask = |view: &Arc<dyn ReadView>| cache.of(StoreId::DEFAULT, view.as_ref()).expect("valid");
+        let ask = |view: &Arc<dyn ReadView>| cache.active(StoreId::DEFAULT, view.as_ref()).expect("valid");
         // As if another thread took long to prepare the first version.
         let turn = cache.turn(Key { store: StoreId::DEFAULT, revision: Some(Revision::new(1)), beside: None });
         let making = turn.lock();

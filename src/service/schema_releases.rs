@@ -1,6 +1,6 @@
 //! Versions beside the active schema: kept for trials, released for clients to name, and rolled out in steps.
 //!
-//! Each change is one entry of the log, so that all nodes judge alike from that index on.
+//! Each change is one entry of the log, so that all nodes decide alike from that index on.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use quorate_core::model::{
 };
 use quorate_raft::{ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout};
 
-use crate::backend::{Backend, Precheck, ReadContext, keyed, settled};
+use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
 use crate::schema::{ExpirationClock, ValidSchemaChange, under_way, would_orphan};
 use crate::schema_text::{read_written, to_stored, unreadable_at};
 use crate::{Call, SchemaService, VersionService, WriteReceipt, WriteSchema};
 
-/// How often a rollout is judged at most, if other changes keep coming first.
+/// How often a rollout is validated at most, if other changes keep coming first.
 const ATTEMPTS: usize = 5;
 
 /// The result of a change to a version.
@@ -64,14 +64,14 @@ impl ReleaseService {
             // Below that level the key is not remembered, but the id of a schema that is kept already is the same anyway.
             let request =
                 keyed(key, RepeatableWrite::Candidate { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
-            let judge = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {
+            let validate = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {
                 (Some(reason), _) => {
                     Err(Error::new(ErrorCode::SchemaParse, format!("the schema was not stored: {reason}")))
                 }
                 (None, Language::Spicedb) => Ok(text),
                 (None, Language::Openfga) => Ok(to_stored(text)?),
             };
-            let text = self.backend.pool.run(call.deadline, judge).await?;
+            let text = self.backend.pool.run(call.deadline, validate).await?;
             let change = match request {
                 Some(request) => ReleaseChange::KeepOnce { text, request },
                 None => ReleaseChange::Keep { text },
@@ -110,7 +110,7 @@ impl ReleaseService {
         })
     }
 
-    /// Lets a kept version judge a part of the requests.
+    /// Lets a kept version decide a part of the requests.
     pub fn start_rollout(
         &self,
         call: Call,
@@ -135,10 +135,10 @@ impl ReleaseService {
                     .run(call.deadline, move || Ok(Arc::clone(latest.ready(version)?.plan.schema())))
                     .await?;
                 // As in `write_schema_or_model`.
-                let judge_by = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
+                let clock = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
                 let ValidSchemaChange { replaces, guards, at, expired_by } =
-                    match self.schemas.judge_schema(call, &new, judge_by).await? {
-                        Precheck::InOrder(judged) => judged,
+                    match self.schemas.validate_change(call, &new, clock).await? {
+                        Precheck::Valid(validated) => validated,
                         Precheck::Refused(error) => return Err(error),
                     };
                 if replaces.is_none() {
@@ -164,10 +164,10 @@ impl ReleaseService {
         })
     }
 
-    /// Changes the part of the requests that the version being rolled out judges.
+    /// Changes the part of the requests that the version being rolled out decides.
     pub fn step_rollout(&self, call: Call, share: RolloutShare) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
         Box::pin(async move {
-            let version = self.on_its_way(call).await?;
+            let version = self.rollout_version(call).await?;
             self.change_version(call, version, ReleaseChange::StepRollout { version, share }).await
         })
     }
@@ -175,20 +175,20 @@ impl ReleaseService {
     /// Puts the version that is being rolled out in force.
     pub fn finish_rollout(&self, call: Call) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
         Box::pin(async move {
-            let version = self.on_its_way(call).await?;
+            let version = self.rollout_version(call).await?;
             self.change_version(call, version, ReleaseChange::FinishRollout { version }).await
         })
     }
 
-    /// Cancels the rollout: the active schema judges everything again. No write since then can prevent that.
+    /// Cancels the rollout: the active schema decides everything again. No write since then can prevent that.
     pub fn stop_rollout(&self, call: Call) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
         Box::pin(async move {
-            let version = self.on_its_way(call).await?;
+            let version = self.rollout_version(call).await?;
             self.change_version(call, version, ReleaseChange::StopRollout { version }).await
         })
     }
 
-    async fn on_its_way(&self, call: Call) -> Result<SchemaVersionId, Error> {
+    async fn rollout_version(&self, call: Call) -> Result<SchemaVersionId, Error> {
         self.require_releases(call).await?;
         let (rollout, _) = self.rollout(call).await?;
         rollout.map(|rollout| rollout.version).ok_or_else(no_rollout)
@@ -216,7 +216,7 @@ impl ReleaseService {
         revision: Revision,
         repeated: bool,
     ) -> Result<ReleasedSchema, Error> {
-        let WriteReceipt { zookie, replayed } = self.backend.written(call.store, revision, repeated)?;
+        let WriteReceipt { zookie, replayed } = self.backend.receipt(call.store, revision, repeated)?;
         Ok(ReleasedSchema { version, zookie, replayed })
     }
 
@@ -226,7 +226,7 @@ impl ReleaseService {
         change: ReleaseChange,
     ) -> Result<ProposalResult<ChangeReleases>, Error> {
         self.require_releases(call).await?;
-        settled(self.backend.propose(call, ChangeReleases { store: call.store, change }.into()).await?)
+        proposal_result(self.backend.propose(call, ChangeReleases { store: call.store, change }.into()).await?)
     }
 
     async fn require_releases(&self, call: Call) -> Result<(), Error> {

@@ -61,7 +61,7 @@ struct ResolvedVersion {
 impl ResolvedVersion {
     fn schema(&self) -> Result<Arc<Schema>, Error> {
         match (self.version, self.stored.language) {
-            // It never judges anything, so it is not prepared for evaluation.
+            // A kept model never decides anything, so it is not prepared for evaluation.
             (SchemaChoice::Kept(_), Language::Openfga) => {
                 Ok(Arc::new(schema::read(Language::Openfga, &self.stored.text)?))
             }
@@ -94,7 +94,7 @@ impl VersionService {
         limit: usize,
     ) -> BoxFuture<'_, Result<SchemaVersions, Error>> {
         Box::pin(async move {
-            let most = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
+            let max_versions = if limit == 0 { limits::SCHEMA_VERSIONS } else { limit.min(limits::SCHEMA_VERSIONS) };
             let latest = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let zookie = latest.zookie;
             let rollout = latest.rollout().map(|(rollout, _)| rollout);
@@ -105,7 +105,7 @@ impl VersionService {
                 None => Some(latest),
                 Some(id) => {
                     // It may have come into force after it was written.
-                    let place = self.in_force(call, &latest, id).await?.map(|found| found.stored.revision);
+                    let place = self.active(call, &latest, id).await?.map(|found| found.stored.revision);
                     match place.unwrap_or(id.written_at()) {
                         place if place <= zookie.revision => self.before(call, &latest, place).await?,
                         _ => Some(latest),
@@ -113,7 +113,7 @@ impl VersionService {
                 }
             };
             let mut versions = Vec::new();
-            while versions.len() < most
+            while versions.len() < max_versions
                 && let Some(read_context) = next
                 && let Some(stored) = self.stored_schema(call, &read_context).await?
             {
@@ -174,7 +174,7 @@ impl VersionService {
         if let Some(found) = self.kept(call, &latest, id).await? {
             return Ok(found);
         }
-        if let Some(found) = self.in_force(call, &latest, id).await? {
+        if let Some(found) = self.active(call, &latest, id).await? {
             return Ok(found);
         }
         let message = format!("there is no version {id} of the schema, or history no longer contains it");
@@ -203,17 +203,17 @@ impl VersionService {
     }
 
     /// Finds a version that is in force at the state of `latest`, or was at an earlier one.
-    async fn in_force(
+    async fn active(
         &self,
         call: Call,
         latest: &ReadContext,
         id: SchemaVersionId,
     ) -> Result<Option<ResolvedVersion>, Error> {
-        let version = SchemaChoice::InForce;
+        let version = SchemaChoice::Active;
         let brought = id.written_at();
         // Most came into force when they were written.
         if brought < latest.zookie.revision
-            && let Some(read_context) = self.backend.back(call, latest, brought).await?
+            && let Some(read_context) = self.backend.earlier_read_context(call, latest, brought).await?
             && let Some(stored) = self.stored_schema(call, &read_context).await?
             && stored.id() == id
         {
@@ -241,7 +241,7 @@ impl VersionService {
         revision: Revision,
     ) -> Result<Option<ReadContext>, Error> {
         match revision.index().checked_sub(1) {
-            Some(index) => self.backend.back(call, read_context, Revision::new(index)).await,
+            Some(index) => self.backend.earlier_read_context(call, read_context, Revision::new(index)).await,
             None => Ok(None),
         }
     }

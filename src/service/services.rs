@@ -133,10 +133,10 @@ impl Services {
         self.ready.subscribe()
     }
 
-    /// The door, which can refuse requests for evaluations before they are read.
+    /// The admission control, which can refuse requests for evaluations before they are read.
     #[must_use]
     pub fn door(&self) -> AdmissionControl {
-        self.backend.pool.door()
+        self.backend.pool.admission_control()
     }
 
     /// Time limit of a request if the client sets none.

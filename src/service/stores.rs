@@ -9,7 +9,7 @@ use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreR
 use quorate_raft::{CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel};
 
 use crate::Call;
-use crate::backend::{Backend, settled};
+use crate::backend::{Backend, proposal_result};
 
 /// A store that was created.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,15 +78,15 @@ impl StoreService {
         limit: usize,
     ) -> BoxFuture<'_, Result<StoreList, Error>> {
         Box::pin(async move {
-            let most = if limit == 0 { limits::STORES_PER_LIST } else { limit.min(limits::STORES_PER_LIST) };
+            let max_stores = if limit == 0 { limits::STORES_PER_LIST } else { limit.min(limits::STORES_PER_LIST) };
             let views = Arc::clone(self.backend.views()?);
             let view = views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
             let list = move || {
-                let mut stores = views.directory().list_stores(after.as_ref(), most)?;
+                let mut stores = views.directory().list_stores(after.as_ref(), max_stores)?;
                 if after.is_none_or(|after| after.as_str() < StoreName::DEFAULT) {
                     stores.push(StoreRecord::of_default());
                     stores.sort_by(|a, b| a.name.cmp(&b.name));
-                    stores.truncate(most);
+                    stores.truncate(max_stores);
                 }
                 Ok(stores)
             };
@@ -103,13 +103,13 @@ impl StoreService {
         language: Language,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
         Box::pin(async move {
-            self.require_level_of(call, language).await?;
+            self.require_language(call, language).await?;
             let ulid = StoreUlid::new(self.backend.views()?.now(), rand::random());
             let create = CreateStore { ulid, name: name.clone(), language };
-            let created = settled::<CreateStore>(self.backend.propose(call, create.into()).await?)?;
+            let created = proposal_result::<CreateStore>(self.backend.propose(call, create.into()).await?)?;
             match created.outcome {
                 Ok(id) => {
-                    let zookie = self.backend.written(id, created.revision, created.repeated)?.zookie;
+                    let zookie = self.backend.receipt(id, created.revision, created.repeated)?.zookie;
                     let label = String::new();
                     let store = StoreRecord { id, ulid, name, label, language, created_at: created.revision };
                     Ok(CreatedStore { store, zookie })
@@ -129,7 +129,7 @@ impl StoreService {
     }
 
     /// Refuses a new store if the cluster does not support this language yet.
-    pub(crate) async fn require_level_of(&self, call: Call, language: Language) -> Result<(), Error> {
+    pub(crate) async fn require_language(&self, call: Call, language: Language) -> Result<(), Error> {
         let needed = match language {
             Language::Spicedb => FeatureLevel::STORES,
             Language::Openfga => FeatureLevel::LANGUAGES,
@@ -150,10 +150,11 @@ impl StoreService {
                 return Err(Error::new(ErrorCode::InvalidArgument, DEFAULT));
             }
             let store = self.find_newest_store(called, call.deadline).await?;
-            let gone =
-                settled::<DeleteStore>(self.backend.propose(call, DeleteStore { ulid: store.ulid }.into()).await?)?;
+            let gone = proposal_result::<DeleteStore>(
+                self.backend.propose(call, DeleteStore { ulid: store.ulid }.into()).await?,
+            )?;
             let Ok(()) = gone.outcome;
-            Ok((store, self.backend.written(StoreId::DEFAULT, gone.revision, gone.repeated)?.zookie))
+            Ok((store, self.backend.receipt(StoreId::DEFAULT, gone.revision, gone.repeated)?.zookie))
         })
     }
 }

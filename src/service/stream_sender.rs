@@ -14,8 +14,8 @@ use tokio::time::timeout_at;
 #[derive(Debug)]
 pub(crate) struct StreamSender<T> {
     items: mpsc::Sender<Result<T, Error>>,
-    last_word: Option<mpsc::OwnedPermit<Result<T, Error>>>,
-    terms: StreamLimits,
+    final_error: Option<mpsc::OwnedPermit<Result<T, Error>>>,
+    limits: StreamLimits,
 }
 
 /// The time limits of a stream.
@@ -24,7 +24,7 @@ pub(crate) struct StreamLimits {
     /// When it must have ended; `None` if it may continue as long as it is read.
     pub(crate) deadline: Option<Instant>,
     /// A stream whose reader reads nothing for this long ends, since it retains old data.
-    pub(crate) patience: Duration,
+    pub(crate) reader_timeout: Duration,
     /// What the reader can do after that.
     pub(crate) advice: &'static str,
 }
@@ -34,20 +34,20 @@ pub(crate) type StreamError = Option<Error>;
 
 impl<T> StreamSender<T> {
     /// Creates both ends of a stream in which at most `ahead` items wait for the reader.
-    pub(crate) fn new(ahead: usize, terms: StreamLimits) -> (Self, mpsc::Receiver<Result<T, Error>>) {
+    pub(crate) fn new(ahead: usize, limits: StreamLimits) -> (Self, mpsc::Receiver<Result<T, Error>>) {
         let (items, reader) = mpsc::channel(ahead + 1);
-        let last_word = Some(items.clone().try_reserve_owned().expect("a new channel has room"));
-        (Self { items, last_word, terms }, reader)
+        let final_error = Some(items.clone().try_reserve_owned().expect("a new channel has room"));
+        (Self { items, final_error, limits }, reader)
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
-    pub(crate) async fn room(&self) -> Result<SendPermit<'_, T>, StreamError> {
-        let stalled_at = monotonic() + self.terms.patience;
-        let until = self.terms.deadline.map_or(stalled_at, |deadline| deadline.min(stalled_at));
+    pub(crate) async fn reserve(&self) -> Result<SendPermit<'_, T>, StreamError> {
+        let stalled_at = monotonic() + self.limits.reader_timeout;
+        let until = self.limits.deadline.map_or(stalled_at, |deadline| deadline.min(stalled_at));
         match timeout_at(until.into(), self.items.reserve()).await {
-            Ok(Ok(room)) => Ok(SendPermit(room)),
+            Ok(Ok(permit)) => Ok(SendPermit(permit)),
             Ok(Err(_)) => Err(None),
-            Err(_) => Err(Some(self.given_up(until < stalled_at))),
+            Err(_) => Err(Some(self.timeout_error(until < stalled_at))),
         }
     }
 
@@ -62,13 +62,13 @@ impl<T> StreamSender<T> {
     /// Returns when the reader has gone or the deadline has passed.
     pub(crate) async fn over(&self) -> StreamError {
         let deadline = async {
-            match self.terms.deadline {
+            match self.limits.deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            () = deadline => Some(self.given_up(true)),
+            () = deadline => Some(self.timeout_error(true)),
             () = self.items.closed() => None,
         }
     }
@@ -76,24 +76,24 @@ impl<T> StreamSender<T> {
     /// The deadline of a step that may take `timeout`.
     pub(crate) fn step(&self, timeout: Duration) -> Instant {
         let end = monotonic() + timeout;
-        self.terms.deadline.map_or(end, |deadline| deadline.min(end))
+        self.limits.deadline.map_or(end, |deadline| deadline.min(end))
     }
 
     /// Ends the stream: complete, or with the reason why it is not.
     pub(crate) fn end(mut self, ended: Result<(), StreamError>) {
-        if let (Some(last_word), Err(Some(error))) = (self.last_word.take(), ended) {
-            last_word.send(Err(error));
+        if let (Some(final_error), Err(Some(error))) = (self.final_error.take(), ended) {
+            final_error.send(Err(error));
         }
     }
 
-    fn given_up(&self, late: bool) -> Error {
-        let StreamLimits { patience, advice, .. } = self.terms;
+    fn timeout_error(&self, late: bool) -> Error {
+        let StreamLimits { reader_timeout, advice, .. } = self.limits;
         if late {
             let message = format!("the stream is incomplete, because its deadline passed; {advice}");
             return Error::new(ErrorCode::DeadlineExceeded, message);
         }
         let message = format!(
-            "the stream is incomplete, because nothing was read from it for {patience:?}; {advice}, and read faster"
+            "the stream is incomplete, because nothing was read from it for {reader_timeout:?}; {advice}, and read faster"
         );
         Error::new(ErrorCode::ResourceExhausted, message)
     }
@@ -102,8 +102,8 @@ impl<T> StreamSender<T> {
 impl<T> Drop for StreamSender<T> {
     /// Sends an error if nobody ended the stream: the writer broke off.
     fn drop(&mut self) {
-        if let Some(last_word) = self.last_word.take() {
-            last_word.send(Err(Error::new(ErrorCode::Internal, "a stream ended before it was complete")));
+        if let Some(final_error) = self.final_error.take() {
+            final_error.send(Err(Error::new(ErrorCode::Internal, "a stream ended before it was complete")));
         }
     }
 }
@@ -125,16 +125,16 @@ mod tests {
     const LONG: Duration = Duration::from_secs(20);
 
     /// Writes `items`; the reader only reads when the stream has ended.
-    async fn read_late(items: usize, terms: StreamLimits) -> Vec<Result<usize, ErrorCode>> {
-        let (outlet, mut reader) = StreamSender::new(2, terms);
+    async fn read_late(items: usize, limits: StreamLimits) -> Vec<Result<usize, ErrorCode>> {
+        let (sender, mut reader) = StreamSender::new(2, limits);
         let write = async {
             for item in 0..items {
-                outlet.room().await?.send(item);
+                sender.reserve().await?.send(item);
             }
             Ok(())
         };
         let ended = write.await;
-        outlet.end(ended);
+        sender.end(ended);
         let mut read = Vec::new();
         while let Some(item) = reader.recv().await {
             read.push(item.map_err(|error| error.code));
@@ -145,29 +145,30 @@ mod tests {
     #[tokio::test]
     async fn only_a_complete_stream_ends_without_an_error() {
         let now = Instant::now();
-        let terms = |deadline: Option<Duration>, patience| StreamLimits {
+        let limits = |deadline: Option<Duration>, reader_timeout| StreamLimits {
             deadline: deadline.map(|after| now + after),
-            patience,
+            reader_timeout,
             advice: "ask again",
         };
-        for (items, terms, last) in [
-            (0, terms(None, SHORT), None),
-            (2, terms(None, SHORT), None),
-            (3, terms(None, SHORT), Some(ErrorCode::ResourceExhausted)),
-            (3, terms(Some(LONG), SHORT), Some(ErrorCode::ResourceExhausted)),
-            (3, terms(Some(SHORT), LONG), Some(ErrorCode::DeadlineExceeded)),
+        for (items, limits, last) in [
+            (0, limits(None, SHORT), None),
+            (2, limits(None, SHORT), None),
+            (3, limits(None, SHORT), Some(ErrorCode::ResourceExhausted)),
+            (3, limits(Some(LONG), SHORT), Some(ErrorCode::ResourceExhausted)),
+            (3, limits(Some(SHORT), LONG), Some(ErrorCode::DeadlineExceeded)),
         ] {
             let mut expected: Vec<_> = (0..items.min(2)).map(Ok).collect();
             expected.extend(last.map(Err));
-            assert_eq!(read_late(items, terms).await, expected);
+            assert_eq!(read_late(items, limits).await, expected);
         }
     }
 
     #[tokio::test]
     async fn a_writer_that_breaks_off_is_an_error() {
-        let (outlet, mut reader) = StreamSender::new(1, StreamLimits { deadline: None, patience: LONG, advice: "" });
-        outlet.room().await.expect("there is room").send(1);
-        drop(outlet);
+        let (sender, mut reader) =
+            StreamSender::new(1, StreamLimits { deadline: None, reader_timeout: LONG, advice: "" });
+        sender.reserve().await.expect("there is room").send(1);
+        drop(sender);
         assert_eq!(reader.recv().await, Some(Ok(1)));
         assert_eq!(reader.recv().await.expect("a last word").expect_err("broke off").code, ErrorCode::Internal);
         assert_eq!(reader.recv().await, None);
@@ -175,10 +176,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_goes_ends_what_is_under_way() {
-        let (outlet, reader) = StreamSender::<()>::new(1, StreamLimits { deadline: None, patience: LONG, advice: "" });
+        let (sender, reader) =
+            StreamSender::<()>::new(1, StreamLimits { deadline: None, reader_timeout: LONG, advice: "" });
         drop(reader);
-        assert_eq!(outlet.room().await.err(), Some(None));
-        assert_eq!(outlet.while_read(std::future::pending::<Result<(), Error>>()).await, Err(None));
-        assert_eq!(outlet.over().await, None);
+        assert_eq!(sender.reserve().await.err(), Some(None));
+        assert_eq!(sender.while_read(std::future::pending::<Result<(), Error>>()).await, Err(None));
+        assert_eq!(sender.over().await, None);
     }
 }

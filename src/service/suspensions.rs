@@ -1,5 +1,5 @@
 //! Suspensions as use cases: suspending subjects, resuming them, and the list. Their effect on a question is determined
-//! with its basis.
+//! with its read context.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,7 +14,7 @@ use quorate_core::model::{
 use quorate_raft::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
 
 use crate::Call;
-use crate::backend::{Backend, settled};
+use crate::backend::{Backend, proposal_result};
 
 /// The result of suspending subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,15 +132,15 @@ impl SuspensionService {
             .await?;
         let scope = if all_stores { SuspensionScope::AllStores } else { SuspensionScope::Store(call.store) };
         let applied = self.backend.propose(call, ChangeSuspensions { scope, subjects, change }.into()).await?;
-        let settled = settled::<ChangeSuspensions>(applied)?;
-        let ended = settled.outcome.map_err(|TooManySuspensions { limit }| {
+        let result = proposal_result::<ChangeSuspensions>(applied)?;
+        let ended = result.outcome.map_err(|TooManySuspensions { limit }| {
             let message = format!(
                 "nobody was suspended: the limit of {limit} suspensions in all stores together is reached; delete the \
                  relationships of subjects that are gone for good, and resume them"
             );
             Error::new(ErrorCode::ResourceExhausted, message).with("limit", "suspensions")
         })?;
-        Ok((self.backend.written(call.store, settled.revision, settled.repeated)?.zookie, ended))
+        Ok((self.backend.receipt(call.store, result.revision, result.repeated)?.zookie, ended))
     }
 
     /// The first of the `wanted` suspensions in force.
@@ -213,11 +213,11 @@ const SEARCHED_ROWS: usize = 100;
 
 fn check_subjects(subjects: &BTreeSet<ObjectRef>) -> Result<(), Error> {
     let count = subjects.len();
-    let most = limits::SUSPENDED_PER_CALL;
-    if !(1..=most).contains(&count) {
+    let max_allowed = limits::SUSPENDED_PER_CALL;
+    if !(1..=max_allowed).contains(&count) {
         return Err(Error::new(
             ErrorCode::InvalidArgument,
-            format!("the request has {count} subjects; name 1 to {most}"),
+            format!("the request has {count} subjects; name 1 to {max_allowed}"),
         ));
     }
     match subjects.iter().find(|subject| subject.object_id.is_wildcard()) {
@@ -230,9 +230,9 @@ fn check_subjects(subjects: &BTreeSet<ObjectRef>) -> Result<(), Error> {
 }
 
 fn check_reason(reason: &str) -> Result<(), Error> {
-    let most = limits::SUSPENSION_REASON_BYTES;
-    if reason.trim().is_empty() || reason.len() > most || reason.contains(char::is_control) {
-        let message = format!("nobody was suspended: give a reason of 1 to {most} bytes, on one line");
+    let max_allowed = limits::SUSPENSION_REASON_BYTES;
+    if reason.trim().is_empty() || reason.len() > max_allowed || reason.contains(char::is_control) {
+        let message = format!("nobody was suspended: give a reason of 1 to {max_allowed} bytes, on one line");
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
     Ok(())

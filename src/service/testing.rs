@@ -221,17 +221,17 @@ impl ChangeSource for TestNode {
         Ok(None)
     }
 
-    fn changes(&self, store: StoreId, after: Revision, most: usize) -> Result<Changes, Error> {
-        let mut told = Changes { records: Vec::new(), through: self.applied() };
-        self.store.changes(store, after, told.through, &mut |at, record| {
-            if told.records.len() == most {
-                told.through = told.records.last().map_or(after, |(last, _)| *last);
+    fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error> {
+        let mut changes = Changes { records: Vec::new(), through: self.applied() };
+        self.store.changes(store, after, changes.through, &mut |at, record| {
+            if changes.records.len() == max_records {
+                changes.through = changes.records.last().map_or(after, |(last, _)| *last);
                 return ControlFlow::Break(());
             }
-            told.records.push((at, Arc::new(record)));
+            changes.records.push((at, Arc::new(record)));
             ControlFlow::Continue(())
         })?;
-        Ok(told)
+        Ok(changes)
     }
 
     fn revision_at(&self, store: StoreId, time: TimestampMs) -> Result<Revision, Error> {

@@ -150,8 +150,8 @@ impl WatchService {
             let source = Arc::clone(&changes);
             let first =
                 self.backend.pool.run(call.deadline, move || source.changes(store, from, TRANSACTIONS_AT_ONCE)).await?;
-            let terms = self.backend.stream_terms(call, "continue after the last token");
-            let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+            let stream_limits = self.backend.stream_limits(call, "continue after the last token");
+            let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let watcher = Watcher {
                 pool: self.backend.pool.clone(),
                 read_timeout: self.backend.limits.request_timeout,
@@ -163,8 +163,8 @@ impl WatchService {
                 views: Arc::clone(self.backend.views()?),
             };
             tokio::spawn(async move {
-                let ended = watcher.run(&outlet, from, snapshot, first).await;
-                outlet.end(ended);
+                let ended = watcher.run(&sender, from, snapshot, first).await;
+                sender.end(ended);
             });
             Ok(events)
         })
@@ -173,9 +173,9 @@ impl WatchService {
 
 fn check_shape(watch: &Watch) -> Result<(), Error> {
     let given = watch.object_types.len().max(watch.filters.len());
-    let most = limits::WATCH_FILTERS;
-    if given > most {
-        let message = format!("the watch has {given} filters, but the limit is {most}");
+    let max_filters = limits::WATCH_FILTERS;
+    if given > max_filters {
+        let message = format!("the watch has {given} filters, but the limit is {max_filters}");
         return Err(Error::new(ErrorCode::InvalidFilter, message));
     }
     watch.filters.iter().try_for_each(validation::check_filter_shape)
@@ -226,32 +226,32 @@ impl Watcher {
         first: Changes,
     ) -> Result<(), StreamError> {
         if let Some(view) = snapshot {
-            self.tell_snapshot(events, view).await?;
+            self.send_snapshot(events, view).await?;
             // The only token of a snapshot: a client that gets it has the whole snapshot.
             self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(from) }).await?;
         }
-        let mut told = self.tell(events, first).await?;
+        let mut sent = self.send_changes(events, first).await?;
         let mut announced = from;
         let mut ticks = tokio::time::interval(CHECKPOINT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checkpoints = self.wanted.kinds.checkpoints;
         loop {
-            let due = checkpoints && told > announced;
+            let due = checkpoints && sent > announced;
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return Err(Some(stopping())),
                 ended = events.over() => return Err(ended),
                 _ = ticks.tick(), if due => {
-                    announced = told;
-                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(told) }).await?;
+                    announced = sent;
+                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(sent) }).await?;
                 }
                 () = tokio::time::sleep(LONGEST_SILENCE), if checkpoints => {
-                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(told) }).await?;
+                    self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(sent) }).await?;
                 }
-                waited = self.changes.applied_after(told) => {
+                waited = self.changes.applied_after(sent) => {
                     waited.map_err(Some)?;
-                    let next = self.read(events, told).await?;
-                    told = self.tell(events, next).await?;
+                    let next = self.read(events, sent).await?;
+                    sent = self.send_changes(events, next).await?;
                 }
             }
         }
@@ -277,12 +277,12 @@ impl Watcher {
         tokio::select! {
             biased;
             () = self.stopping.cancelled() => Err(Some(stopping())),
-            done = events.while_read(self.pool.go_on(events.step(self.read_timeout), work)) => done,
+            done = events.while_read(self.pool.resume_evaluation(events.step(self.read_timeout), work)) => done,
         }
     }
 
     /// Sends `changes`, and returns the revision up to which everything was sent.
-    async fn tell(&self, events: &Events, changes: Changes) -> Result<Revision, StreamError> {
+    async fn send_changes(&self, events: &Events, changes: Changes) -> Result<Revision, StreamError> {
         for (at, record) in &changes.records {
             // The last message about a store that was deleted.
             if record.schema_changed
@@ -302,7 +302,7 @@ impl Watcher {
         Ok(changes.through)
     }
 
-    async fn tell_snapshot(&self, events: &Events, view: Arc<dyn ReadView>) -> Result<(), StreamError> {
+    async fn send_snapshot(&self, events: &Events, view: Arc<dyn ReadView>) -> Result<(), StreamError> {
         let filters = match self.wanted.filters.as_slice() {
             [] if self.wanted.object_types.is_empty() => vec![TupleFilter::default()],
             [] => {
@@ -362,8 +362,8 @@ impl Watcher {
         tokio::select! {
             biased;
             () = self.stopping.cancelled() => Err(Some(stopping())),
-            room = events.room() => {
-                room?.send(event);
+            permit = events.reserve() => {
+                permit?.send(event);
                 Ok(())
             }
         }

@@ -12,7 +12,7 @@ use crate::validation_file::{
 use crate::{Counts, Environment, Report, ValidationProblem};
 
 /// Validates `document`, the content of `path`, and adds to `report`. Fails if its schema or its relationships are invalid.
-pub(crate) fn judge(
+pub(crate) fn run(
     environment: &Environment<'_>,
     path: &Path,
     document: ValidationFile,
@@ -260,7 +260,7 @@ validation:
     }
 
     #[test]
-    fn what_cannot_be_judged_says_why() {
+    fn what_cannot_be_evaluated_says_why() {
         let cases = [
             ("assertions: [1]", 16, "assertions must be a mapping"),
             ("assertions: { assertYes: [] }", 16, "unknown name \"assertYes\""),
@@ -285,7 +285,7 @@ validation:
     }
 
     #[test]
-    fn schema_and_relationships_are_judged_where_they_stand() {
+    fn schema_and_relationships_are_validated_where_they_stand() {
         let cases = [
             ("schema: definition user", 1, "schema, column 16"),
             ("schema: |\n\n\n  definition user {}\n  definition group {", 6, "schema, column"),

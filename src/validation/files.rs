@@ -10,11 +10,11 @@ pub const FILE_BYTES: usize = 16 << 20;
 
 /// Text files by their paths.
 pub trait Files {
-    /// Reads the file at `path`, of at most `most` bytes.
-    fn read(&self, path: &Path, most: usize) -> Result<String, TextFileError>;
+    /// Reads the file at `path`, of at most `max_bytes` bytes.
+    fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError>;
 
     /// The same for `name`, which must be below `folder`, also after following links.
-    fn read_below(&self, folder: &Path, name: &str, most: usize) -> Result<String, TextFileError>;
+    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError>;
 }
 
 /// Why a file cannot be used.
@@ -59,14 +59,14 @@ fn in_units(bytes: usize) -> String {
     if bytes.is_multiple_of(MIB) { format!("{} MiB", bytes / MIB) } else { format!("{bytes} bytes") }
 }
 
-/// Reads any input as text, at most `most` bytes. The size in a file's metadata is not always right, so the read itself
+/// Reads any input as text, at most `max_bytes` bytes. The size in a file's metadata is not always right, so the read itself
 /// is limited.
-pub fn read_text(input: impl Read, most: usize) -> Result<String, TextFileError> {
+pub fn read_text(input: impl Read, max_bytes: usize) -> Result<String, TextFileError> {
     let mut text = Vec::new();
-    let bound = u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1);
+    let bound = u64::try_from(max_bytes).unwrap_or(u64::MAX).saturating_add(1);
     TextReader::new(input).take(bound).read_to_end(&mut text)?;
-    if text.len() > most {
-        return Err(TextFileError::TooLong(most));
+    if text.len() > max_bytes {
+        return Err(TextFileError::TooLong(max_bytes));
     }
     Ok(String::from_utf8(text).expect("the reader gives text, and all of it was taken"))
 }
@@ -83,7 +83,12 @@ pub(crate) fn path_of(folder: &Path, name: &str) -> PathBuf {
 
 /// Reads a file that another one in `folder` names. It may be anywhere, so errors must not reveal its content before it is
 /// known to be of the expected kind.
-pub(crate) fn read_named(files: &dyn Files, folder: &Path, name: &str, most: usize) -> Result<String, TextFileError> {
+pub(crate) fn read_named(
+    files: &dyn Files,
+    folder: &Path,
+    name: &str,
+    max_bytes: usize,
+) -> Result<String, TextFileError> {
     let path = Path::new(name);
     if path.is_absolute() {
         let example = path.file_name().unwrap_or_default().display();
@@ -91,7 +96,7 @@ pub(crate) fn read_named(files: &dyn Files, folder: &Path, name: &str, most: usi
             "use a path relative to the folder of this file, such as ../{example}"
         )));
     }
-    files.read(&path_of(folder, name), most)
+    files.read(&path_of(folder, name), max_bytes)
 }
 
 /// Files that came with a request, as names and texts.
@@ -110,16 +115,16 @@ impl SentFiles {
 }
 
 impl Files for SentFiles {
-    fn read(&self, path: &Path, most: usize) -> Result<String, TextFileError> {
+    fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError> {
         let absent = || TextFileError::Other("it is not among the files that were sent; add it".to_owned());
-        read_text(self.find(path).ok_or_else(absent)?.1.as_bytes(), most)
+        read_text(self.find(path).ok_or_else(absent)?.1.as_bytes(), max_bytes)
     }
 
-    fn read_below(&self, folder: &Path, name: &str, most: usize) -> Result<String, TextFileError> {
+    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
         if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(TextFileError::Other("it is outside the folder of the file that names it".to_owned()));
         }
-        self.read(&path_of(folder, name), most)
+        self.read(&path_of(folder, name), max_bytes)
     }
 }
 

@@ -87,7 +87,7 @@ impl From<ValidationProblem> for Report {
 #[must_use]
 pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Report {
     let mut report = Report::default();
-    match judge(environment, path, text, &mut report) {
+    match validate_into(environment, path, text, &mut report) {
         Ok(counts) => report.counts = Some(counts),
         Err(problem) => report.problems = vec![problem],
     }
@@ -96,7 +96,7 @@ pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Repor
 }
 
 /// Adds failed assertions and warnings to `report`. Fails with a problem that prevents the evaluation.
-fn judge(
+fn validate_into(
     environment: &Environment<'_>,
     path: &Path,
     text: &str,
@@ -112,7 +112,7 @@ fn judge(
     }
     match FileKind::of_file(path, text) {
         Some(FileKind::Schema) => {
-            let schema = SchemaSource::of_file(environment.files, path, text)?.compile(&mut report.warnings)?;
+            let schema = SchemaSource::from_file(environment.files, path, text)?.compile(&mut report.warnings)?;
             match schema.definitions.len() {
                 0 if schema.caveats.is_empty() => Err(ValidationProblem::whole("there is no definition in it")),
                 definitions => Ok(Counts::Schema { definitions }),
@@ -123,7 +123,7 @@ fn judge(
         }
         // JSON is valid YAML.
         Some(FileKind::Validation | FileKind::Json) | None => {
-            assertions::judge(environment, path, ValidationFile::parse(text)?, report)
+            assertions::run(environment, path, ValidationFile::parse(text)?, report)
         }
     }
 }

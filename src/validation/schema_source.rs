@@ -60,7 +60,7 @@ impl SchemaSource {
     }
 
     /// The schema in `text`, the content of `path`.
-    pub(crate) fn of_file(files: &dyn Files, path: &Path, text: &str) -> Result<Self, ValidationProblem> {
+    pub(crate) fn from_file(files: &dyn Files, path: &Path, text: &str) -> Result<Self, ValidationProblem> {
         let joined = with_imports(files, path, text.to_owned()).map_err(|error| match error {
             SchemaFileError::Import(ImportError { file, error }) => {
                 ValidationProblem::in_text("schema", error.start, &error.message).of(path.with_file_name(file))
@@ -77,7 +77,7 @@ impl SchemaSource {
         let text = read_named(files, folder, &name.text, limits::SCHEMA_BYTES).map_err(|error| refuse(error.into()))?;
         let file = path_of(folder, &name.text);
         match FileKind::of_file(&file, &text) {
-            Some(FileKind::Schema) => Self::of_file(files, &file, &text),
+            Some(FileKind::Schema) => Self::from_file(files, &file, &text),
             Some(_) | None => Err(refuse("it is not a schema".to_owned())),
         }
     }

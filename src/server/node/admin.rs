@@ -53,7 +53,7 @@ impl Admin {
     }
 
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
-        match self.node.life() {
+        match self.node.membership_state() {
             MembershipState::Member(member) => Ok(&member.replica),
             // Another node may be a member: a client that knows others asks them.
             MembershipState::Waiting => {
@@ -106,10 +106,10 @@ impl ClusterAdmin for Admin {
         self.replica().map(|replica| replica.source_summary()).unwrap_or_default()
     }
 
-    fn ask_members(&self, patience: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
+    fn ask_members(&self, timeout: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
         async move {
-            match self.node.life() {
-                MembershipState::Member(member) => member.replica.ask_members(patience).await,
+            match self.node.membership_state() {
+                MembershipState::Member(member) => member.replica.ask_members(timeout).await,
                 MembershipState::Waiting => Vec::new(),
             }
         }
@@ -153,7 +153,7 @@ impl ClusterAdmin for Admin {
 
 async fn form(node: Arc<Node>) -> Result<ClusterFormed, Error> {
     let Some(transition) = node.transition() else { return Err(busy()) };
-    let existing = match node.life() {
+    let existing = match node.membership_state() {
         MembershipState::Member(member) => Some(member),
         MembershipState::Waiting => transition.resume().await.map_err(internal)?,
     };
@@ -187,7 +187,7 @@ async fn join(
     // A previous join releases the transition soon, unless the node is becoming a member: that is not interrupted.
     let transition = tokio::time::timeout(PREVIOUS_JOIN_TIMEOUT, node.next_transition());
     let transition = transition.await.map_err(|_| busy())?;
-    let member = match node.life() {
+    let member = match node.membership_state() {
         MembershipState::Member(member) => member,
         MembershipState::Waiting => match transition.resume().await.map_err(internal)? {
             Some(member) => member,
@@ -325,7 +325,7 @@ fn internal(error: LifecycleError) -> Error {
 
 /// What the node knows of itself and the cluster.
 pub(super) fn own_status(node: &Node) -> ClusterStatus {
-    let mut status = match node.life() {
+    let mut status = match node.membership_state() {
         MembershipState::Member(member) => cluster_status(member.replica.status(), member.state_age()),
         MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::of_this_program().highest),
     };

@@ -30,14 +30,14 @@ const READER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The backups of one node.
 pub(super) struct Backups {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     stopping: CancellationToken,
 }
 
 /// A backup in progress, with its permit.
 struct BackupInProgress {
     files: BackupFiles,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 type Chunks = mpsc::Sender<Result<Vec<u8>, Error>>;
@@ -45,12 +45,12 @@ type Chunks = mpsc::Sender<Result<Vec<u8>, Error>>;
 impl Backups {
     /// `stopping` ends all backups.
     pub(super) fn new(stopping: CancellationToken) -> Self {
-        Self { places: Arc::new(Semaphore::new(MAX_CONCURRENT)), stopping }
+        Self { permits: Arc::new(Semaphore::new(MAX_CONCURRENT)), stopping }
     }
 
     /// Streams the whole state of `replica`, except files whose hash is in `have`.
     pub(super) async fn create(&self, replica: Arc<Replica>, have: HashSet<[u8; 32]>) -> Result<BackupStream, Error> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let message =
                 format!("this node is already making {MAX_CONCURRENT} backups; try again later, or on another node");
             Error::new(ErrorCode::ResourceExhausted, message)
@@ -58,7 +58,7 @@ impl Backups {
         // In a task of its own: if the client disconnects, the permit is held until the files are made and deleted.
         let making = tokio::spawn(async move {
             let files = replica.state_files().await?;
-            Ok::<_, io::Error>(BackupInProgress { files, _place: place })
+            Ok::<_, io::Error>(BackupInProgress { files, _permit: permit })
         });
         let made = making.await.map_err(io::Error::other).and_then(|made| made);
         let made = made.map_err(|error| Error::new(ErrorCode::Internal, format!("no backup was made: {error}")))?;

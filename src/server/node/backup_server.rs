@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::ServeError;
-use super::listeners::{bind, take};
+use super::listeners::{bind, start_listener};
 use super::test_server::StoreAdmin;
 
 /// Long, since a backup may lie on a slow disk, and nobody else waits.
@@ -63,7 +63,7 @@ impl BackupServer {
         let address = bound.local_addr().map_err(|error| ServeError::Start(error.to_string()))?;
         let connections = ConnectionLimits { most: CONNECTIONS, most_from_one: None };
         let listeners = Listeners {
-            grpc: take(bound, "client", Protocol::Http2, connections, &None)?,
+            grpc: start_listener(bound, "client", Protocol::Http2, connections, &None)?,
             gateway: None,
             gateway_address: None,
             allowed_origins: Vec::new(),

@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// Whether the node is a member now.
-    pub(super) fn life(&self) -> MembershipState<'_> {
+    pub(super) fn membership_state(&self) -> MembershipState<'_> {
         self.member.get().map_or(MembershipState::Waiting, MembershipState::Member)
     }
 
@@ -229,11 +229,11 @@ impl Node {
         let services = Arc::clone(&self.services);
         tokio::spawn(async move {
             fresh.catch_up().await;
-            // At once: clients that wait for the node need not wait for the next check in `tell_readiness`.
+            // At once: clients that wait for the node need not wait for the next check in `report_readiness`.
             services.set_ready(fresh.is_fresh());
             fresh.keep_fresh().await;
         });
-        tokio::spawn(tell_readiness(Arc::clone(&self.services), Arc::downgrade(&views)));
+        tokio::spawn(report_readiness(Arc::clone(&self.services), Arc::downgrade(&views)));
         let first = self.member.set(Member { replica, views }).is_ok();
         assert!(first, "transitions are serialized and a member never becomes one again");
         Ok(self.membership().await)
@@ -255,7 +255,7 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reports whether the node is ready for requests, as long as its views exist. So an isolated or removed node sends its
 /// clients elsewhere by itself.
-async fn tell_readiness(services: Arc<Services>, views: Weak<ReplicaViews>) {
+async fn report_readiness(services: Arc<Services>, views: Weak<ReplicaViews>) {
     let mut ticks = tokio::time::interval(READINESS_INTERVAL);
     while let Some(ready) = views.upgrade().map(|views| views.is_fresh()) {
         services.set_ready(ready);

@@ -1,25 +1,21 @@
 //! The listeners of a node. They are bound before anything else, so that a node reports an unavailable port at once,
 //! and start later with their certificates and limits.
 
-use std::io::Write;
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate_api::{Listeners, proving_nodes};
+use quorate_api::Listeners;
 use quorate_gate::authzen::PublicAddress;
-use quorate_raft::{NodeAddress, PeerServer};
+use quorate_raft::NodeAddress;
 use quorate_runtime::config::{LimitsSection, NodeConfig};
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, Tls};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 
-use super::open_files;
 use super::raft_runtime::run_on;
 use super::secrets::Secrets;
-use super::serve::ServeError;
+use super::{ServeError, open_files, peer_listener};
 
 /// Bound listeners that accept no connections yet.
 pub(super) struct BoundListeners {
@@ -71,7 +67,11 @@ impl BoundListeners {
 
     /// Starts to accept connections, from the other nodes and from clients. The announcement is to be printed when both
     /// are served.
-    pub(super) fn take(self, secrets: &Secrets, raft: &Handle) -> Result<(Listener, Listeners, ReadyLine), ServeError> {
+    pub(super) fn start(
+        self,
+        secrets: &Secrets,
+        raft: &Handle,
+    ) -> Result<(Listener, Listeners, ReadyLine), ServeError> {
         let at = |listener: &TcpListener| listener.local_addr().ok();
         let announcement = ReadyLine {
             gateway: self.gateway.as_ref().and_then(at),
@@ -84,16 +84,18 @@ impl BoundListeners {
             most: open_files::connections(self.limits.connections, listeners, open_files::raise()),
             most_from_one: self.limits.connections_per_address(),
         };
-        let gateway = self.gateway.map(|bound| take(bound, "gateway", Protocol::Http1, of_clients, &secrets.gateway));
+        let gateway =
+            self.gateway.map(|bound| start_listener(bound, "gateway", Protocol::Http1, of_clients, &secrets.gateway));
         // Each console page keeps an event stream open; the limits are those of clients.
-        let console = self.console.map(|bound| take(bound, "console", Protocol::Http1, of_clients, &secrets.gateway));
+        let console =
+            self.console.map(|bound| start_listener(bound, "console", Protocol::Http1, of_clients, &secrets.gateway));
         let of_operators = open_files::METRICS_CONNECTIONS;
-        let metrics = self.metrics.map(|bound| take(bound, "metrics", Protocol::Http1, of_operators, &None));
+        let metrics = self.metrics.map(|bound| start_listener(bound, "metrics", Protocol::Http1, of_operators, &None));
         let peer = {
             let _on_its_threads = raft.enter();
-            take(self.peer, "peer", Protocol::Http2, CONNECTIONS, &secrets.peer)?
+            start_listener(self.peer, "peer", Protocol::Http2, peer_listener::CONNECTIONS, &secrets.peer)?
         };
-        let grpc = take(self.client, "client", Protocol::Http2, of_clients, &secrets.grpc)?;
+        let grpc = start_listener(self.client, "client", Protocol::Http2, of_clients, &secrets.grpc)?;
         let gateway = gateway.transpose()?;
         let console = console.transpose()?;
         let metrics = metrics.transpose()?;
@@ -109,7 +111,7 @@ pub(super) async fn bind(address: SocketAddr, purpose: &'static str) -> Result<T
     TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, purpose, source })
 }
 
-pub(super) fn take(
+pub(super) fn start_listener(
     bound: TcpListener,
     name: &'static str,
     protocol: Protocol,
@@ -166,40 +168,4 @@ pub(super) fn print_ready(line: String) {
     if let Err(error) = printing.spawn(move || writeln!(std::io::stdout(), "{line}")) {
         tracing::warn!(%error, "the line that reports this node as ready cannot be printed");
     }
-}
-
-// The listener for the other nodes.
-
-/// Each other node has one connection for each purpose, a dozen at most.
-pub(super) const CONNECTIONS: ConnectionLimits = ConnectionLimits { most: 1_024, most_from_one: None };
-/// Limit of simultaneous calls on one connection.
-const STREAMS_PER_CONNECTION: u32 = 4_096;
-/// Size limit for all headers of a call.
-const HEADER_BYTES: u32 = 16 << 10;
-/// Interval of pings, and time limit for the answer. The answer waits behind the data that the other node sends, which
-/// takes long over a narrow link. A lost node occupies a connection until then, and nothing else.
-const PING_EVERY: Duration = Duration::from_secs(10);
-const PING_TIMEOUT: Duration = Duration::from_secs(60);
-/// As for clients: a connection with more reset streams ends.
-const PENDING_RESETS: usize = 256;
-const LOCAL_RESETS: usize = 1_024;
-
-/// Serves until `stop`.
-pub(super) async fn serve(listener: Listener, peers: PeerServer, stop: CancellationToken) -> Result<(), String> {
-    let router = Server::builder()
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(8 << 20)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION)
-        .http2_max_header_list_size(HEADER_BYTES)
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS))
-        .http2_max_local_error_reset_streams(Some(LOCAL_RESETS))
-        .http2_keepalive_interval(Some(PING_EVERY))
-        .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .layer(proving_nodes())
-        .add_service(peers.clone().into_service());
-    let stop = async move {
-        stop.cancelled().await;
-        peers.end_streams();
-    };
-    router.serve_with_incoming_shutdown(listener.into_stream(), stop).await.map_err(|error| error.to_string())
 }

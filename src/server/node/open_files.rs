@@ -4,18 +4,18 @@
 use quorate_runtime::security::ConnectionLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::listeners;
+use super::peer_listener;
 
 /// For the operator's machines: a scraper, probes, people.
 pub(super) const METRICS_CONNECTIONS: ConnectionLimits = ConnectionLimits { most: 128, most_from_one: None };
-/// One file in `RESERVED_PART` is reserved for other uses than connections, and at least `RESERVED_LEAST`.
+/// One file in `RESERVED_PART` is reserved for other uses than connections, and at least `MIN_RESERVED`.
 const RESERVED_PART: u64 = 4;
-const RESERVED_LEAST: u64 = 128;
+const MIN_RESERVED: u64 = 128;
 /// The limits to try if the system names no maximum, or refuses it. On macOS there is none by default, the limit in force
 /// is 256, and the kernel refuses more than a number of its own, which is normally no less than the last one of these.
 const SENSIBLE: [u64; 2] = [1 << 16, 10_240];
 /// The minimum number of connections for a client listener, whatever the system allows.
-const LEAST_CONNECTIONS: usize = 16;
+const MIN_CONNECTIONS: usize = 16;
 
 /// Raises the limit of open files as far as the system allows, and returns it.
 pub(super) fn raise() -> u64 {
@@ -43,11 +43,11 @@ fn higher(soft: u64, maximum: Option<u64>) -> Vec<u64> {
 
 /// The connections that each of the client `listeners` may have, if `wanted` are configured and `files` may be open.
 pub(super) fn connections(wanted: usize, listeners: usize, files: u64) -> usize {
-    let reserved = (files / RESERVED_PART).max(RESERVED_LEAST);
-    let others = listeners::CONNECTIONS.most.min(most_of(files)) + METRICS_CONNECTIONS.most.min(most_of(files));
+    let reserved = (files / RESERVED_PART).max(MIN_RESERVED);
+    let others = peer_listener::CONNECTIONS.most.min(max_share(files)) + METRICS_CONNECTIONS.most.min(max_share(files));
     let left = files.saturating_sub(reserved).saturating_sub(others as u64);
     let each = usize::try_from(left).unwrap_or(usize::MAX) / listeners.max(1);
-    let fits = wanted.min(each.max(LEAST_CONNECTIONS));
+    let fits = wanted.min(each.max(MIN_CONNECTIONS));
     if fits < wanted {
         tracing::warn!(
             files,
@@ -60,7 +60,7 @@ pub(super) fn connections(wanted: usize, listeners: usize, files: u64) -> usize 
 }
 
 /// The most connections that are counted for one of the other listeners: a sixteenth of all files.
-fn most_of(files: u64) -> usize {
+fn max_share(files: u64) -> usize {
     usize::try_from(files / 16).unwrap_or(usize::MAX)
 }
 
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(connections(10_000, 1, u64::MAX), 10_000);
         let few = connections(10_000, 2, 1_024);
         assert!(few >= 200 && 2 * few <= 1_024 * 3 / 4, "{few}");
-        assert_eq!(connections(10_000, 1, 64), LEAST_CONNECTIONS);
+        assert_eq!(connections(10_000, 1, 64), MIN_CONNECTIONS);
         assert_eq!(connections(5, 1, 64), 5);
     }
 }

@@ -81,7 +81,7 @@ impl Secrets {
 
     /// Reloads the files whenever they change, and reopens `audit` on SIGHUP. Never ends.
     pub(super) async fn keep_current(&self, mut hangup: ReloadSignal, audit: Option<&AuditLog>) -> Infallible {
-        let mut doubts = CertificateWarnings::default();
+        let mut warnings = CertificateWarnings::default();
         let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -93,31 +93,31 @@ impl Secrets {
                     }
                 }
             }
-            self.look();
+            self.reload();
             self.keyring.save_uses();
-            self.judge(&mut doubts);
-            self.measure();
+            self.warn_of_certificates(&mut warnings);
+            self.update_metrics();
         }
     }
 
     /// Logs each problem of a certificate once: others refuse an expired one, but log that on their side.
-    fn judge(&self, doubts: &mut CertificateWarnings) {
+    fn warn_of_certificates(&self, warnings: &mut CertificateWarnings) {
         // The gateway uses the certificate for clients.
         for (listener, tls, among_nodes) in [("client", &self.grpc, false), ("peer", &self.peer, true)] {
             let doubt = tls.as_ref().and_then(|tls| Some((tls.doubt(among_nodes)?, tls.files())));
             let Some((doubt, files)) = doubt else {
-                doubts.remove(listener);
+                warnings.remove(listener);
                 continue;
             };
-            if doubts.get(listener) != Some(&doubt) {
+            if warnings.get(listener) != Some(&doubt) {
                 tracing::warn!(listener, certificate = %files.certificate.display(), "the certificate {doubt}");
-                doubts.insert(listener, doubt);
+                warnings.insert(listener, doubt);
             }
         }
     }
 
     /// Updates the metrics that show when certificates and the keys of issuers expire.
-    fn measure(&self) {
+    fn update_metrics(&self) {
         METRICS.issuer_contact.clear();
         for (issuer, at_s) in self.keyring.issuer_contacts() {
             METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer }).set(at_s.unwrap_or_default() as f64);
@@ -135,7 +135,7 @@ impl Secrets {
         }
     }
 
-    fn look(&self) {
+    fn reload(&self) {
         match self.keyring.reload() {
             Ok(true) => tracing::info!("new keys"),
             Ok(false) => {}

@@ -1,6 +1,5 @@
 //! Running a node from start to end.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +14,12 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::admin::{Admin, own_status};
-use super::identity::{DataDir, IdentityError};
+use super::identity::DataDir;
 use super::lifecycle::{MembershipState, Node};
-use super::listeners;
 use super::listeners::BoundListeners;
 use super::raft_runtime::RaftRuntime;
-use super::secrets::{ReloadSignal, Secrets, SecretsError};
+use super::secrets::{ReloadSignal, Secrets};
+use super::{ServeError, peer_listener};
 
 /// Time limit for a stopping leader to hand over to another node. Clients are served meanwhile.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,14 +83,15 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let shared = Arc::clone(&services);
     let answering = peer_services.clone();
     let node = Arc::new(Node::new(config, data, address, shared, answering, connections, raft.clone()));
-    let told = Arc::downgrade(&node);
-    peer_services
-        .report_with(move || told.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node))));
+    let reporter = Arc::downgrade(&node);
+    peer_services.report_with(move || {
+        reporter.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node)))
+    });
     node.resume().await.map_err(|error| ServeError::Start(error.to_string()))?;
 
     let stop_peers = CancellationToken::new();
-    let (peer_listener, listeners, announcement) = bound.take(&secrets, raft)?;
-    let peer_server = raft.spawn(listeners::serve(peer_listener, peer_services, stop_peers.clone()));
+    let (peers, listeners, announcement) = bound.start(&secrets, raft)?;
+    let peer_server = raft.spawn(peer_listener::serve(peers, peer_services, stop_peers.clone()));
     // Not `shutdown`: a leader serves its clients until another node leads.
     let stop_api = CancellationToken::new();
     let admin = Arc::new(Admin::new(Arc::clone(&node), stop_api.clone()));
@@ -99,7 +99,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let api = ApiServices { services, cluster: admin, audit: audit.clone() };
     let keyring = Arc::clone(&secrets.keyring);
     let api_server = tokio::spawn(quorate_api::serve(listeners, api, keyring, requests, stop_api.clone()));
-    announcement.print(matches!(node.life(), MembershipState::Member(_)));
+    announcement.print(matches!(node.membership_state(), MembershipState::Member(_)));
 
     let fault = tokio::select! {
         () = shutdown.of_node.cancelled() => None,
@@ -126,7 +126,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     }
     stop_peers.cancel();
     let peers_ended = tokio::time::timeout(PEER_SHUTDOWN_TIMEOUT, peer_server).await.unwrap_or(Ok(Ok(())));
-    if let MembershipState::Member(member) = node.life()
+    if let MembershipState::Member(member) = node.membership_state()
         && tokio::time::timeout(REPLICA_SHUTDOWN_TIMEOUT, member.replica.shutdown()).await.is_err()
     {
         tracing::warn!("the replica did not stop in time; all acknowledged writes are on disk");
@@ -140,7 +140,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
 
 /// Lets another node lead before a planned stop, so that the others need no election.
 async fn hand_over(node: &Node) {
-    let MembershipState::Member(member) = node.life() else { return };
+    let MembershipState::Member(member) = node.membership_state() else { return };
     match tokio::time::timeout(LEADER_TRANSFER_TIMEOUT, member.replica.hand_over()).await {
         Ok(Ok(Some(leader))) => tracing::info!(leader, "another node leads, so this one can stop"),
         Ok(Ok(None)) => {}
@@ -170,39 +170,4 @@ fn ended<E: std::fmt::Display>(
         Ok(Err(error)) => Err(ServeError::Server(name, error.to_string())),
         Err(error) => Err(ServeError::Server(name, error.to_string())),
     }
-}
-
-// Why a node does not serve.
-
-/// Why a node did not start, or stopped by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    DataDir(#[from] IdentityError),
-    /// The clients' keys or the certificates cannot be loaded.
-    #[error(transparent)]
-    Secrets(#[from] SecretsError),
-    /// The audit log cannot be opened.
-    #[error("the audit log cannot be opened ({0}): see audit.file and audit.endpoint")]
-    Audit(std::io::Error),
-    /// An address is in use, or does not belong to this machine.
-    #[error("cannot listen on {address} for {purpose}: {source}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The purpose of the listener.
-        purpose: &'static str,
-        /// The cause.
-        source: std::io::Error,
-    },
-    /// The replica did not start.
-    #[error("{0}")]
-    Start(String),
-    /// The replica stopped by itself, after a disk fault or a bug.
-    #[error("the node stops, because it can no longer work safely: {0}")]
-    Faulted(String),
-    /// A listener failed.
-    #[error("the {0} server ended: {1}")]
-    Server(&'static str, String),
 }

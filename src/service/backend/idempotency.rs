@@ -28,7 +28,7 @@ pub(crate) fn keyed(key: Option<IdempotencyKey>, asked: RepeatableWrite<'_>) -> 
 }
 
 /// The result of the command whose outcome is `applied`.
-pub(crate) fn settled<P: Proposal>(applied: Applied) -> Result<ProposalResult<P>, Error> {
+pub(crate) fn proposal_result<P: Proposal>(applied: Applied) -> Result<ProposalResult<P>, Error> {
     const REUSED: &str = "nothing was written: this idempotency key was already used for another request; use a new key \
                           for each write, and repeat writes unchanged";
     applied.settle().map_err(|unsettled| match unsettled {
@@ -41,29 +41,29 @@ pub(crate) fn settled<P: Proposal>(applied: Applied) -> Result<ProposalResult<P>
 /// The result of checking a change against what this node knows.
 pub(crate) enum Precheck<T> {
     /// The change is valid, as far as this node knows.
-    InOrder(T),
+    Valid(T),
     /// The change is refused, unless it took effect before.
     Refused(Error),
 }
 
 impl<T> From<Result<T, Error>> for Precheck<T> {
-    fn from(judged: Result<T, Error>) -> Self {
-        judged.map_or_else(Self::Refused, Self::InOrder)
+    fn from(result: Result<T, Error>) -> Self {
+        result.map_or_else(Self::Refused, Self::Valid)
     }
 }
 
 impl Backend {
-    /// Completes a change that was checked. If it is valid, proposes the `command` made from the judgement. If it is
+    /// Completes a change that was checked. If it is valid, proposes the `command` made from the precheck. If it is
     /// refused, it may repeat a change that took effect: then returns the outcome from then.
-    pub(crate) async fn settle<T, P: Proposal>(
+    pub(crate) async fn propose_or_replay<T, P: Proposal>(
         &self,
         call: Call,
         request: Option<&KeyedRequest>,
-        judgement: Precheck<T>,
+        precheck: Precheck<T>,
         command: impl FnOnce(T) -> P,
     ) -> Result<ProposalResult<P>, Error> {
-        let applied = match judgement {
-            Precheck::InOrder(found) => self.propose(call, command(found).into()).await?,
+        let applied = match precheck {
+            Precheck::Valid(found) => self.propose(call, command(found).into()).await?,
             Precheck::Refused(refused) => self.earlier_outcome(call, request, refused).await?,
         };
         if applied.outcome == Outcome::Refused(Refusal::UnknownStore) {
@@ -71,7 +71,7 @@ impl Backend {
             let newest = Requirement::AtLeastAsFresh(applied.revision);
             self.views()?.view(StoreId::DEFAULT, newest, call.deadline).await?;
         }
-        settled(applied)
+        proposal_result(applied)
     }
 
     /// The outcome of `request` when it was sent before; `refused` if it has no key, or had no effect until now.
@@ -94,7 +94,7 @@ impl Backend {
     }
 
     /// The answer to a change of `store` that took effect at `revision`.
-    pub(crate) fn written(&self, store: StoreId, revision: Revision, repeated: bool) -> Result<WriteReceipt, Error> {
+    pub(crate) fn receipt(&self, store: StoreId, revision: Revision, repeated: bool) -> Result<WriteReceipt, Error> {
         note_effect(revision.index(), repeated);
         Ok(WriteReceipt { zookie: self.zookie(store, revision)?, replayed: repeated })
     }
@@ -217,13 +217,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_is_judged_anew_keeps_its_key() {
+    async fn a_write_that_is_validated_anew_keeps_its_key() {
         let (node, services) = TestNode::start();
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let larger = format!("{SCHEMA} definition folder {{ relation parent: user }}");
         node.others.lock().push_back(schema_change(&node, &larger));
         let create = write(UpdateKind::Create, TUPLE, "k");
-        let first = services.tuples.write_tuples(call(), create.clone()).await.expect("judged anew");
+        let first = services.tuples.write_tuples(call(), create.clone()).await.expect("validated anew");
         assert!(!first.replayed);
         assert_eq!(services.tuples.write_tuples(call(), create).await.expect("the same").zookie, first.zookie);
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 pub use authors::with_author;
 pub use idempotency::WriteReceipt;
-pub(crate) use idempotency::{Precheck, keyed, settled};
+pub(crate) use idempotency::{Precheck, keyed, proposal_result};
 pub use question_state::QuestionState;
 use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId};
@@ -93,8 +93,8 @@ impl Backend {
     }
 
     /// The time limits of a stream that answers `call`. A reader that is too slow gets the advice.
-    pub(crate) fn stream_terms(&self, call: Call, advice: &'static str) -> StreamLimits {
-        StreamLimits { deadline: call.stream_deadline, patience: self.reader_timeout, advice }
+    pub(crate) fn stream_limits(&self, call: Call, advice: &'static str) -> StreamLimits {
+        StreamLimits { deadline: call.stream_deadline, reader_timeout: self.reader_timeout, advice }
     }
 
     fn member(&self) -> Result<&Member, Error> {

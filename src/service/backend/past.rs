@@ -21,7 +21,7 @@ impl Backend {
             let is_vague = call.past.is_declared && !matches!(asked, Requirement::AtExactSnapshot(_));
             return if is_vague { Err(Error::new(ErrorCode::InvalidArgument, NO_STATE)) } else { Ok(asked) };
         };
-        // Boxed: the future of every check has room for all that is not.
+        // Boxed, or this rare future would enlarge the future of every check.
         let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);
         // The zookie of an earlier answer about the same time makes sure that both are of one state.
         let has_zookie = matches!(consistency, Consistency::AtLeastAsFresh(_) | Consistency::AtExactSnapshot(_));

@@ -17,7 +17,7 @@ impl<'a> From<&'a Consistency> for QuestionState<'a> {
 }
 
 impl Backend {
-    /// The basis of a question about objects of these types.
+    /// The read context of a question about objects of these types.
     pub(crate) async fn read_context_of_question(
         &self,
         call: Call,
@@ -65,16 +65,16 @@ impl Backend {
         if contextual.is_empty() {
             return Ok(read_context);
         }
-        let judged = read_context.clone();
+        let base = read_context.clone();
         let tuples = contextual.to_vec();
-        let judge = move || {
-            let ready = judged.in_force()?;
+        let validate = move || {
+            let ready = base.active_schema()?;
             tuples.iter().try_for_each(|tuple| {
                 ready.schema().check_tuple(tuple)?;
                 check_contextual(ready.schema(), &tuple.key)
             })
         };
-        self.pool.run(call.deadline, judge).await?;
+        self.pool.run(call.deadline, validate).await?;
         with_decisions(|decisions| decisions.bring(contextual));
         read_context.view = Arc::new(Overlay::new(read_context.view, contextual.to_vec()));
         Ok(read_context)

@@ -1,4 +1,4 @@
-//! The basis of an answer: the store, the state at one revision, the time, and the schema. Each is determined once, and
+//! The read context of an answer: the store, the state at one revision, the time, and the schema. Each is determined once, and
 //! only here; use cases then work with the [`ReadContext`].
 //!
 //! A view is checked against the floors that this node had applied when the view was ready, not when the request began
@@ -34,7 +34,7 @@ pub(crate) struct ReadContext {
     pub(crate) view: Arc<dyn ReadView>,
     /// The zookie of the state.
     pub(crate) zookie: Zookie,
-    /// The time for judging expiration.
+    /// The time that expirations are compared with.
     pub(crate) now: TimestampMs,
     /// The floor that made the request stricter.
     pub(crate) raised: Option<RaisedFloor>,
@@ -49,11 +49,11 @@ pub(crate) struct ReadContext {
     pinned: Option<SchemaChoice>,
 }
 
-/// A version of the schema that judges a question.
+/// A version of the schema that evaluates a question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaChoice {
     /// The active schema.
-    InForce,
+    Active,
     /// The version kept by the entry at this revision.
     Kept(Revision),
     /// The model written by the entry at this revision, in a store whose language has models.
@@ -69,36 +69,36 @@ impl ReadContext {
     /// The active schema, or the version that the request names, ready for use. Reads storage and may compile: not
     /// for network threads.
     pub(crate) fn schema(&self) -> Result<Arc<ReadySchema>, Error> {
-        self.ready(self.pinned.unwrap_or(SchemaChoice::InForce))
+        self.ready(self.pinned.unwrap_or(SchemaChoice::Active))
     }
 
     /// The schema that is in force, whatever the request names.
-    pub(crate) fn in_force(&self) -> Result<Arc<ReadySchema>, Error> {
-        self.ready(SchemaChoice::InForce)
+    pub(crate) fn active_schema(&self) -> Result<Arc<ReadySchema>, Error> {
+        self.ready(SchemaChoice::Active)
     }
 
     /// The active schema, if it is ready already and no other version applies. Neither compiles nor waits for a
     /// compilation.
-    pub(crate) fn in_force_alone(&self) -> Option<Arc<ReadySchema>> {
+    pub(crate) fn sole_cached_schema(&self) -> Option<Arc<ReadySchema>> {
         let others = self.pinned.is_some() || self.rollout().is_some();
-        if others { None } else { self.ready_at_hand(SchemaChoice::InForce) }
+        if others { None } else { self.cached_schema(SchemaChoice::Active) }
     }
 
     /// A version, ready for use: see [`ReadContext::schema`].
     pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
         match version {
-            SchemaChoice::InForce => self.schemas.of(self.store, self.view.as_ref()),
+            SchemaChoice::Active => self.schemas.active(self.store, self.view.as_ref()),
             SchemaChoice::Kept(kept_at) => self.schemas.kept(self.store, self.view.as_ref(), kept_at),
             SchemaChoice::Model(at) => self.schemas.model(self.store, self.view.as_ref(), at),
         }
     }
 
     /// A version, if it is ready already. Neither compiles nor waits for a compilation.
-    pub(crate) fn ready_at_hand(&self, version: SchemaChoice) -> Option<Arc<ReadySchema>> {
+    pub(crate) fn cached_schema(&self, version: SchemaChoice) -> Option<Arc<ReadySchema>> {
         match version {
-            SchemaChoice::InForce => self.schemas.known(self.store, self.view.as_ref()),
-            SchemaChoice::Kept(kept_at) => self.schemas.known_kept(self.store, self.view.as_ref(), kept_at),
-            SchemaChoice::Model(at) => self.schemas.known_model(self.store, at),
+            SchemaChoice::Active => self.schemas.cached_active(self.store, self.view.as_ref()),
+            SchemaChoice::Kept(kept_at) => self.schemas.cached_kept(self.store, self.view.as_ref(), kept_at),
+            SchemaChoice::Model(at) => self.schemas.cached_model(self.store, at),
         }
     }
 
@@ -107,12 +107,12 @@ impl ReadContext {
         self.releases.as_ref()?.kept(id).map(|kept| SchemaChoice::Kept(kept.kept_at))
     }
 
-    /// The version that judges a check.
+    /// The version that evaluates a check.
     pub(crate) fn version_of_check(&self, resource: &ObjectRef, subject: &ObjectRef) -> SchemaChoice {
         self.chosen(|rollout| rollout.judges(resource, subject))
     }
 
-    /// The version that judges a list for one object: what a subject may do, or who may do something with a resource.
+    /// The version that evaluates a list for one object: what a subject may do, or who may do something with a resource.
     pub(crate) fn version_of_list(&self, asked_for: &ObjectRef) -> SchemaChoice {
         self.chosen(|rollout| rollout.has(asked_for))
     }
@@ -122,11 +122,11 @@ impl ReadContext {
             return pinned;
         }
         let rolled_out = self.rollout().filter(|(rollout, _)| is_in(rollout) != Mutant::WrongVersion.is_on());
-        rolled_out.map_or(SchemaChoice::InForce, |(_, version)| version)
+        rolled_out.map_or(SchemaChoice::Active, |(_, version)| version)
     }
 
-    /// The same basis, but `version` judges everything, and `view` shows the state.
-    pub(crate) fn judged_by_alone(self, version: SchemaChoice, view: Arc<dyn ReadView>) -> Self {
+    /// The same read context, but `version` evaluates everything, and `view` shows the state.
+    pub(crate) fn pinned_to(self, version: SchemaChoice, view: Arc<dyn ReadView>) -> Self {
         Self { view, pinned: Some(version), ..self }
     }
 
@@ -146,9 +146,9 @@ impl ReadContext {
         self.releases.as_deref()
     }
 
-    /// The revision by which apply knows the versions that judged a relationship: that of the active schema,
+    /// The revision by which apply knows the versions that validated a relationship: that of the active schema,
     /// `schema`, or, if later, the one since when another version applies too.
-    pub(crate) fn judged_by(&self, schema: Option<Revision>) -> Option<Revision> {
+    pub(crate) fn validation_revision(&self, schema: Option<Revision>) -> Option<Revision> {
         let stricter_since = self.releases.as_ref().map(|releases| releases.stricter_since);
         schema.map(|schema| schema.max(stricter_since.unwrap_or_default()))
     }
@@ -161,16 +161,16 @@ impl ReadContext {
 }
 
 impl Backend {
-    /// A basis that meets `requirement`, and the staleness bound of the request.
+    /// A read context that meets `requirement`, and the staleness bound of the request.
     pub(crate) async fn read_context(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
         let views = self.views()?;
         let beside = call.staleness.requirement()?;
-        let demand = ViewRequirements::unraised(requirement, beside, views.ceiling());
-        let view = self.view(call, &demand).await?;
+        let requirements = ViewRequirements::unraised(requirement, beside, views.ceiling());
+        let view = self.view(call, &requirements).await?;
         self.with_version(call, requirement, view, None).await
     }
 
-    /// A basis as fresh as the client asks for. No floor applies: the answer is about no objects.
+    /// A read context as fresh as the client asks for. No floor applies: the answer is about no objects.
     pub(crate) async fn read_context_as_asked(
         &self,
         call: Call,
@@ -179,7 +179,7 @@ impl Backend {
         self.read_context(call, self.requirement(call, consistency).await?).await
     }
 
-    /// A basis as fresh as the client asks for, and as the floors of the objects that the answer is about demand, unless
+    /// A read context as fresh as the client asks for, and as the floors of the objects that the answer is about demand, unless
     /// the call is declared to be about the past.
     pub(crate) async fn read_context_about(
         &self,
@@ -195,13 +195,15 @@ impl Backend {
         let beside = call.staleness.requirement()?;
         let mut floors = views.floors(call.store);
         for _ in 0..ATTEMPTS {
-            let demand = ViewRequirements::raised(&floors, &scope, requirement, beside, views.ceiling())?;
-            let view = self.view(call, &demand).await.map_err(|error| explain(error, demand.raised.as_ref()))?;
+            let requirements = ViewRequirements::raised(&floors, &scope, requirement, beside, views.ceiling())?;
+            let view =
+                self.view(call, &requirements).await.map_err(|error| explain(error, requirements.raised.as_ref()))?;
             let now = views.floors(call.store);
             let is_met = now.version == floors.version
-                || ViewRequirements::raised(&now, &scope, requirement, beside, views.ceiling())?.steps == demand.steps;
+                || ViewRequirements::raised(&now, &scope, requirement, beside, views.ceiling())?.steps
+                    == requirements.steps;
             if is_met {
-                return self.with_version(call, requirement, view, demand.raised).await;
+                return self.with_version(call, requirement, view, requirements.raised).await;
             }
             floors = now;
         }
@@ -209,7 +211,7 @@ impl Backend {
         Err(Error::new(ErrorCode::Unavailable, MESSAGE))
     }
 
-    /// The basis of a stream, and the position after which it continues. A cursor names an exact state, whatever
+    /// The read context of a stream, and the position after which it continues. A cursor names an exact state, whatever
     /// consistency the request has. The first page met the floors of its time, and the later pages keep its state.
     pub(crate) async fn resume_stream(
         &self,
@@ -228,21 +230,21 @@ impl Backend {
         Ok((read_context, Some(cursor.after)))
     }
 
-    /// The basis at an earlier revision; `None` if history does not go back that far.
-    pub(crate) async fn back(
+    /// The read context at an earlier revision; `None` if history does not go back that far.
+    pub(crate) async fn earlier_read_context(
         &self,
         call: Call,
         read_context: &ReadContext,
         at: Revision,
     ) -> Result<Option<ReadContext>, Error> {
         match self.views()?.view(read_context.store, Requirement::AtExactSnapshot(at), call.deadline).await {
-            Ok(view) => self.read_context_of(call, view, None).map(Some),
+            Ok(view) => self.read_context_from_view(call, view, None).map(Some),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// The basis of a request that may name a version. This node may lack the entry that released it: unless the
+    /// The read context of a request that may name a version. This node may lack the entry that released it: unless the
     /// request names an exact state, the latest one is tried before the request is refused.
     async fn with_version(
         &self,
@@ -251,7 +253,7 @@ impl Backend {
         view: Arc<dyn ReadView>,
         raised: Option<RaisedFloor>,
     ) -> Result<ReadContext, Error> {
-        match self.read_context_of(call, view, raised.clone()) {
+        match self.read_context_from_view(call, view, raised.clone()) {
             Err(error)
                 if error.code == ErrorCode::UnknownSchemaVersion
                     && !matches!(requirement, Requirement::AtExactSnapshot(_) | Requirement::FullyConsistent) =>
@@ -259,7 +261,7 @@ impl Backend {
                 let views = self.views()?;
                 let latest = views.view(call.store, Requirement::FullyConsistent, call.deadline).await?;
                 note_view(latest.revision().index());
-                self.read_context_of(call, latest, raised)
+                self.read_context_from_view(call, latest, raised)
             }
             read_context => read_context.map(|read_context| ReadContext {
                 is_exact: matches!(requirement, Requirement::AtExactSnapshot(_)),
@@ -268,7 +270,7 @@ impl Backend {
         }
     }
 
-    fn read_context_of(
+    fn read_context_from_view(
         &self,
         call: Call,
         view: Arc<dyn ReadView>,
@@ -295,15 +297,15 @@ impl Backend {
         })
     }
 
-    /// A view that satisfies all of `demand`.
-    async fn view(&self, call: Call, demand: &ViewRequirements) -> Result<Arc<dyn ReadView>, Error> {
+    /// A view that satisfies all of `requirements`.
+    async fn view(&self, call: Call, requirements: &ViewRequirements) -> Result<Arc<dyn ReadView>, Error> {
         let views = self.views()?;
-        note_consistency(strictest(&demand.steps));
+        note_consistency(strictest(&requirements.steps));
         let mut view = None;
-        for step in &demand.steps {
+        for step in &requirements.steps {
             view = Some(views.view(call.store, *step, call.deadline).await?);
         }
-        let view = view.expect("a demand has a step");
+        let view = view.expect("there is at least one step");
         note_view(view.revision().index());
         Ok(view)
     }

@@ -45,7 +45,7 @@ impl CheckService {
             };
             Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
         };
-        // Boxed, because the future of every check has room for all that is not.
+        // Boxed, or this rare future would enlarge the future of every check.
         let found = Box::pin(self.backend.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();
         with_decisions(|decisions| found.iter().for_each(|(place, it)| decisions.explain(*place, &it.explanation)));
     }

@@ -168,7 +168,7 @@ async fn explanations_share_the_schema_and_are_bounded_by_it() {
 }
 
 #[tokio::test]
-async fn a_caveat_is_judged_in_the_context_of_its_item() {
+async fn a_caveat_is_evaluated_in_the_context_of_its_item() {
     const CAVEATED: &str = "
         caveat inside(ip ipaddress) { ip.in_cidr('10.0.0.0/8') }
         definition user {}

@@ -22,7 +22,7 @@ use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
 use super::session::require_points;
 use crate::Call;
-use crate::backend::settled;
+use crate::backend::proposal_result;
 use crate::consistency::lost;
 
 /// The points of a store.
@@ -144,12 +144,12 @@ impl EnforcementService {
             require_points(&self.backend, call).await?;
             let change = PointChange::SetMode { resource_type, setting };
             let applied = self.backend.propose(call, ChangePoints { store: call.store, change }.into()).await?;
-            let settled = settled::<ChangePoints>(applied)?;
-            settled.outcome.map_err(|_| {
+            let result = proposal_result::<ChangePoints>(applied)?;
+            result.outcome.map_err(|_| {
                 let message = format!("the limit of {} types with a mode is reached", limits::POINT_MODES);
                 Error::new(ErrorCode::ResourceExhausted, message)
             })?;
-            Ok(self.backend.written(call.store, settled.revision, settled.repeated)?.zookie)
+            Ok(self.backend.receipt(call.store, result.revision, result.repeated)?.zookie)
         })
     }
 

@@ -31,6 +31,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::EnforcementService;
+use super::ack_prediction::AckPrediction;
 use super::messages::{Follow, FollowedSchema, PointEvent, PointMessage};
 use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
 use super::session::{PointSession, stopping};
@@ -55,7 +56,7 @@ impl EnforcementService {
         &self,
         call: Call,
         follow: Follow,
-        words: BoxStream<'static, Result<PointMessage, Error>>,
+        messages: BoxStream<'static, Result<PointMessage, Error>>,
     ) -> BoxFuture<'_, Result<PointStream, Error>> {
         Box::pin(async move {
             follow.bounds.check(&follow.questions)?;
@@ -69,9 +70,9 @@ impl EnforcementService {
             let begun = read_context.clone();
             // The questions of a point that continues were valid when it began.
             let first = self.backend.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
-            let RelationScope { relations, judges, schema } = first;
-            let terms = self.backend.stream_terms(call, "start a new stream from the last confirmed state");
-            let (outlet, events) = StreamSender::new(MESSAGES_AHEAD, terms);
+            let RelationScope { relations, schemas, schema } = first;
+            let stream_limits = self.backend.stream_limits(call, "start a new stream from the last confirmed state");
+            let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let wanted = watch::Sender::new(Revision::ZERO);
             let connected = watch::Sender::new(None);
             let at = read_context.view.revision();
@@ -82,7 +83,7 @@ impl EnforcementService {
                 questions: follow.questions.clone(),
                 at,
                 held: relations,
-                judges,
+                schemas,
                 account: Arc::clone(&account),
                 connected: connected.subscribe(),
                 changes: self.backend.changes()?,
@@ -96,28 +97,28 @@ impl EnforcementService {
                 awaited: self.backend.points().map(|points| points.awaited()),
                 wanted: wanted.subscribe(),
             };
-            let talk = PointSession::new(&self.backend, call, follow, wanted, connected, account);
+            let session = PointSession::new(&self.backend, call, follow, wanted, connected, account);
             let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
             let end = self.backend.stopping.clone();
             tokio::spawn(async move {
                 let ended = {
-                    let told = async {
-                        outlet.room().await?.send(following);
-                        follower.run(&outlet, read_context, schema, continues).await
+                    let feed = async {
+                        sender.reserve().await?.send(following);
+                        follower.run(&sender, read_context, schema, continues).await
                     };
                     // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
                     // other way round.
                     let mut parts = FuturesUnordered::<BoxFuture<'_, Result<(), StreamError>>>::new();
                     parts.push(end.cancelled().map(|()| Err(Some(stopping()))).boxed());
-                    parts.push(outlet.over().map(Err).boxed());
-                    parts.push(talk.run(&outlet, words).map(Err).boxed());
-                    parts.push(told.boxed());
+                    parts.push(sender.over().map(Err).boxed());
+                    parts.push(session.run(&sender, messages).map(Err).boxed());
+                    parts.push(feed.boxed());
                     parts.next().await.expect("no part has ended before")
                 };
-                outlet.end(ended);
+                sender.end(ended);
                 tokio::select! {
                     () = end.cancelled() => {}
-                    () = follower.read_on() => {}
+                    () = follower.follow_disconnected() => {}
                 }
             });
             Ok(events)
@@ -160,7 +161,7 @@ pub(super) struct PointFeed {
     /// The relations that the point follows.
     pub(super) held: Relations,
     /// The schemas that it decides by.
-    judges: ActiveSchemas,
+    schemas: ActiveSchemas,
     /// The changes that concern it and were sent, and those that it has confirmed.
     pub(super) account: SharedDeliveryState,
     /// The registration that it uses on this connection.
@@ -190,27 +191,27 @@ impl PointFeed {
         schema: FollowedSchema,
         continues: bool,
     ) -> Result<(), StreamError> {
-        events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
+        events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
         if !continues {
             self.load(events, &read_context, &self.held).await?;
         }
-        self.tell_suspended(events, &read_context).await?;
+        self.send_suspended(events, &read_context).await?;
         drop(read_context);
-        self.tell_settings(events).await?;
-        events.room().await?.send(PointEvent::Loaded { index: self.at, time: self.views.now() });
-        let mut said = Revision::ZERO;
+        self.send_settings(events).await?;
+        events.reserve().await?.send(PointEvent::Loaded { index: self.at, time: self.views.now() });
+        let mut announced = Revision::ZERO;
         let mut has_changed = false;
-        let mut foresight = AckPrediction::default();
+        let mut prediction = AckPrediction::default();
         let mut ticks = tokio::time::interval(PROGRESS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let at = self.at;
             let awaited = self.awaited();
             let wanted = awaited.max(*self.wanted.borrow_and_update());
-            foresight.learn(awaited);
+            prediction.learn(awaited);
             let is_news = std::mem::take(&mut has_changed);
-            if at > said && at >= wanted && (wanted > said || is_news && foresight.expects()) {
-                said = self.ask(events).await?;
+            if at > announced && at >= wanted && (wanted > announced || is_news && prediction.expects()) {
+                announced = self.ask(events).await?;
             }
             tokio::select! {
                 biased;
@@ -218,23 +219,23 @@ impl PointFeed {
                     waited.map_err(Some)?;
                     let next = self.read(events, at).await?;
                     has_changed = !next.records.is_empty();
-                    self.tell(events, next).await?;
+                    self.send_changes(events, next).await?;
                     if self.substituted.is_some() && !self.needs_substitute() {
                         // First, so that the point does not answer from a state in which somebody was suspended.
-                        said = self.ask(events).await?;
-                        self.tell_settings(events).await?;
+                        announced = self.ask(events).await?;
+                        self.send_settings(events).await?;
                     }
                 }
                 () = changed(&mut self.awaited) => {}
                 Ok(()) = self.wanted.changed() => {}
-                _ = ticks.tick(), if at > said => said = self.ask(events).await?,
+                _ = ticks.tick(), if at > announced => announced = self.ask(events).await?,
             }
         }
     }
 
     /// Tells the point that everything up to here was sent, which asks it to confirm that. Returns the revision.
     async fn ask(&self, events: &Events) -> Result<Revision, StreamError> {
-        events.room().await?.send(PointEvent::Progress { index: self.at, time: self.views.now() });
+        events.reserve().await?.send(PointEvent::Progress { index: self.at, time: self.views.now() });
         self.account.lock().ask(self.at.index());
         Ok(self.at)
     }
@@ -261,16 +262,16 @@ impl PointFeed {
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         let deadline = events.step(self.backend.limits.request_timeout);
-        events.while_read(self.backend.pool.go_on(deadline, work)).await
+        events.while_read(self.backend.pool.resume_evaluation(deadline, work)).await
     }
 
     /// Sends the part of `changes` that the point needs.
-    async fn tell(&mut self, events: &Events, changes: Changes) -> Result<(), StreamError> {
-        self.tell_settings(events).await?;
+    async fn send_changes(&mut self, events: &Events, changes: Changes) -> Result<(), StreamError> {
+        self.send_settings(events).await?;
         let mut suspensions = self.suspension_changes(changes.through)?.into_iter().peekable();
         for (index, record) in &changes.records {
             while let Some(change) = suspensions.next_if(|change| change.index < *index) {
-                self.tell_suspension_change(events, change).await?;
+                self.send_suspension_change(events, change).await?;
             }
             self.account.lock().read(index.index().saturating_sub(1));
             if record.schema_changed && self.follow_schema(events, *index).await? {
@@ -280,11 +281,11 @@ impl PointFeed {
             let updates = needed_updates(record, &self.held);
             if !updates.is_empty() {
                 self.concern(*index);
-                events.room().await?.send(PointEvent::Changes { index: *index, updates });
+                events.reserve().await?.send(PointEvent::Changes { index: *index, updates });
             }
         }
         for change in suspensions {
-            self.tell_suspension_change(events, change).await?;
+            self.send_suspension_change(events, change).await?;
         }
         self.reach(changes.through);
         Ok(())
@@ -300,21 +301,21 @@ impl PointFeed {
         Ok(history.changes(self.call.store, self.at, through))
     }
 
-    async fn tell_suspension_change(&self, events: &Events, change: SuspensionUpdate) -> Result<(), StreamError> {
+    async fn send_suspension_change(&self, events: &Events, change: SuspensionUpdate) -> Result<(), StreamError> {
         self.concern(change.index);
         if self.knows_suspensions {
-            events.room().await?.send(PointEvent::Suspensions(change));
+            events.reserve().await?.send(PointEvent::Suspensions(change));
         }
         Ok(())
     }
 
     /// Sends all who are suspended in the state of `read_context`.
-    async fn tell_suspended(&self, events: &Events, read_context: &ReadContext) -> Result<(), StreamError> {
+    async fn send_suspended(&self, events: &Events, read_context: &ReadContext) -> Result<(), StreamError> {
         if self.knows_suspensions {
             let at = read_context.view.revision();
             let suspended = read_context.suspended.clone();
             for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
-                events.room().await?.send(PointEvent::Suspensions(page));
+                events.reserve().await?.send(PointEvent::Suspensions(page));
             }
         }
         Ok(())
@@ -333,7 +334,7 @@ impl PointFeed {
         }
         let types = self.substituted.get_or_insert_default();
         let before = types.len();
-        types.extend(self.judges.types().cloned());
+        types.extend(self.schemas.types().cloned());
         let by_type = || types.iter().map(|name| (name.clone(), Floor::FullyConsistent)).collect();
         // Of no index, so that an edge passes them on to followers in any state.
         (types.len() > before).then(|| Arc::new(Floors { version: Revision::ZERO, by_type: by_type() }))
@@ -363,19 +364,19 @@ impl PointFeed {
 
     /// Sends the modes and floors if they have changed. They may belong to an entry that is yet to be sent: what they
     /// were before it is no longer known.
-    async fn tell_settings(&mut self, events: &Events) -> Result<(), StreamError> {
+    async fn send_settings(&mut self, events: &Events) -> Result<(), StreamError> {
         let (modes, floors) = self.new_settings();
         if let Some(modes) = modes {
             self.concern(modes.since);
             self.modes = modes.since;
-            events.room().await?.send(PointEvent::Modes(modes));
+            events.reserve().await?.send(PointEvent::Modes(modes));
         }
         if let Some(floors) = &floors {
             self.concern(floors.version);
             self.floors = floors.version;
         }
         if let Some(floors) = self.floors_to_send(floors) {
-            events.room().await?.send(PointEvent::Floors(floors));
+            events.reserve().await?.send(PointEvent::Floors(floors));
         }
         Ok(())
     }
@@ -388,24 +389,24 @@ impl PointFeed {
         }
         let (_, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
         if now.relations.is_subset(&self.held) {
-            if now.relations != self.held || self.judges.change_matters(&now.judges) {
+            if now.relations != self.held || self.schemas.change_matters(&now.schemas) {
                 self.concern(index);
             }
-            (self.held, self.judges) = (now.relations, now.judges);
-            self.tell_settings(events).await?;
-            events.room().await?.send(PointEvent::Schema(now.schema));
+            (self.held, self.schemas) = (now.relations, now.schemas);
+            self.send_settings(events).await?;
+            events.reserve().await?.send(PointEvent::Schema(now.schema));
             return Ok(false);
         }
         self.concern(index);
         let (read_context, now) = self.needed_at(events, Requirement::AtLeastAsFresh(index)).await?;
-        events.room().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
+        events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
         self.load(events, &read_context, &now.relations).await?;
-        self.tell_suspended(events, &read_context).await?;
-        (self.held, self.judges) = (now.relations, now.judges);
+        self.send_suspended(events, &read_context).await?;
+        (self.held, self.schemas) = (now.relations, now.schemas);
         let loaded = read_context.view.revision();
         self.concern(loaded);
-        self.tell_settings(events).await?;
-        events.room().await?.send(PointEvent::Loaded { index: loaded, time: self.views.now() });
+        self.send_settings(events).await?;
+        events.reserve().await?.send(PointEvent::Loaded { index: loaded, time: self.views.now() });
         self.reach(loaded);
         Ok(true)
     }
@@ -439,7 +440,7 @@ impl PointFeed {
                 let read = move |_: &CancelToken| page(view.as_ref(), &of_type.0, &of_type.1, after.as_ref());
                 let (rows, next) = self.step(events, read).await?;
                 if !rows.is_empty() {
-                    events.room().await?.send(PointEvent::Relationships(rows));
+                    events.reserve().await?.send(PointEvent::Relationships(rows));
                 }
                 after = next;
                 if after.is_none() {
@@ -468,105 +469,4 @@ pub(super) fn needed_updates(record: &ChangeRecord, held: &Relations) -> Vec<Tup
         held.contains(&(key.resource.object_type.clone(), key.relation.clone()))
     };
     record.updates.iter().filter(is_held).cloned().collect()
-}
-
-// Enforcement points that disconnected without leaving: their lease still runs, so writes wait for them. A write that
-// changes nothing that such a point holds need not wait, and the node that sent the point its changes can confirm
-// that.
-
-/// By then the leader has fenced a silent point.
-const MAX_DISCONNECTED_LEASE: Duration = Duration::from_secs(90);
-
-impl PointFeed {
-    /// Continues to read for a disconnected point, until a change concerns it, it has reconnected, or it was fenced.
-    pub(super) async fn read_on(&mut self) {
-        let Some(connected) = self.connected.borrow().clone() else { return };
-        let until = monotonic() + MAX_DISCONNECTED_LEASE;
-        let mut goes_on = connected.gone();
-        while goes_on && connected.counts() && self.account.lock().is_current() {
-            let Ok(Some((through, is_all))) = tokio::time::timeout_at(until.into(), self.read_quietly()).await else {
-                return;
-            };
-            self.reach(through);
-            goes_on = is_all;
-        }
-    }
-
-    /// The revision up to which nothing new concerns the point, and whether that is all that there is.
-    async fn read_quietly(&self) -> Option<(Revision, bool)> {
-        self.changes.applied_after(self.at).await.ok()?;
-        let store = self.call.store;
-        let after = self.at;
-        let changes = match self.changes.remembered(store, after, TRANSACTIONS_AT_ONCE).ok()? {
-            Some(known) => known,
-            None => {
-                let source = Arc::clone(&self.changes);
-                let deadline = monotonic() + self.backend.limits.request_timeout;
-                let read = move || source.changes(store, after, TRANSACTIONS_AT_ONCE);
-                self.backend.pool.run(deadline, read).await.ok()?
-            }
-        };
-        let (modes, floors) = self.new_settings();
-        if modes.is_some() || floors.is_some() || self.views.suspensions().has_changed_after(store, after) {
-            return None;
-        }
-        let concerns = changes
-            .records
-            .iter()
-            .find(|(_, record)| record.schema_changed || !needed_updates(record, &self.held).is_empty());
-        Some(match concerns {
-            None => (changes.through, true),
-            Some((index, _)) => (Revision::new(index.index().saturating_sub(1)), false),
-        })
-    }
-}
-
-// Foresees that a write will wait for a point. The node learns that only some time after it has sent the change, and a
-// second message to each point costs as much as the first one. So after writes that were awaited, the point is asked to
-// confirm the next changes together with them.
-
-/// The changes after an awaited write that the point is asked to confirm at once. If no write waits for them, the
-/// questions end, so that they never cost much.
-const PREDICTED_CHANGES: u32 = 4;
-
-/// What one point is likely to be asked.
-#[derive(Debug, Default)]
-pub(super) struct AckPrediction {
-    /// The last revision that a write waited for.
-    awaited: Revision,
-    left: u32,
-}
-
-impl AckPrediction {
-    /// Notes the last revision that a write waits for.
-    pub(super) fn learn(&mut self, awaited: Revision) {
-        if awaited > self.awaited {
-            *self = Self { awaited, left: PREDICTED_CHANGES };
-        }
-    }
-
-    /// Whether a write will probably wait for the change that is being sent.
-    pub(super) fn expects(&mut self) -> bool {
-        let is_likely = self.left > 0;
-        self.left = self.left.saturating_sub(1);
-        is_likely
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn some_changes_after_an_awaited_write_are_expected_to_be_awaited() {
-        let mut foresight = AckPrediction::default();
-        foresight.learn(Revision::ZERO);
-        assert!(!foresight.expects(), "no write has waited yet");
-        for at in [5, 7] {
-            foresight.learn(Revision::new(at));
-            assert!((0..PREDICTED_CHANGES).all(|_| foresight.expects()));
-            foresight.learn(Revision::new(at));
-            assert!(!foresight.expects(), "no write has waited since");
-        }
-    }
 }

@@ -55,7 +55,7 @@ pub enum PointEvent {
     Loaded {
         /// Its index.
         index: Revision,
-        /// The time for judging expiration.
+        /// The time that expirations are compared with.
         time: TimestampMs,
     },
     /// The changes of one entry, as far as the point needs them.
@@ -75,7 +75,7 @@ pub enum PointEvent {
     Progress {
         /// The index.
         index: Revision,
-        /// The time for judging expiration.
+        /// The time that expirations are compared with.
         time: TimestampMs,
     },
     /// The point is registered.
@@ -103,7 +103,7 @@ pub enum PointEvent {
     },
 }
 
-/// The schemas that judge the decisions of a point.
+/// The schemas that a point decides by.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowedSchema {
     /// The index from which on they apply.
@@ -114,7 +114,7 @@ pub struct FollowedSchema {
     pub text: Arc<str>,
     /// Its language.
     pub language: Language,
-    /// A version that judges a part of the requests, with its text.
+    /// A version that decides a part of the requests, with its text.
     pub rollout: Option<(Rollout, Arc<str>)>,
     /// Whether all relationships are sent again.
     pub reloads: bool,

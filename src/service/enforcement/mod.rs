@@ -1,7 +1,9 @@
 //! Enforcement points as use cases: a point follows a part of the relationships (`feed`) and is registered (`session`);
 //! clients wait until all points decide by a write, and an operator lists and removes points (`administration`).
 
+mod ack_prediction;
 mod administration;
+mod disconnected;
 mod feed;
 mod messages;
 mod relation_scope;

@@ -1,4 +1,4 @@
-//! The relationships that some questions need at one state, and the schema that judges them.
+//! The relationships that some questions need at one state, and the schema that they are evaluated under.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -23,11 +23,11 @@ pub(super) type Relations = BTreeSet<(TypeName, RelationName)>;
 /// What a point needs at one state.
 pub(super) struct RelationScope {
     pub(super) relations: Relations,
-    pub(super) judges: ActiveSchemas,
+    pub(super) schemas: ActiveSchemas,
     pub(super) schema: FollowedSchema,
 }
 
-/// The schemas that judge at one state: the active one, and one that is being rolled out.
+/// The schemas that apply at one state: the active one, and one that is being rolled out.
 pub(super) struct ActiveSchemas(Vec<Arc<ReadySchema>>);
 
 impl ActiveSchemas {
@@ -45,32 +45,32 @@ impl ActiveSchemas {
 /// What `questions` need at the state of `read_context`. With `strict`, all of them must be valid there. Otherwise an invalid
 /// one needs nothing: a later schema may lack what an earlier one had.
 pub(super) fn needed(read_context: &ReadContext, questions: &[Question], strict: bool) -> Result<RelationScope, Error> {
-    let in_force = read_context.in_force()?;
-    let mut judges = vec![Arc::clone(&in_force)];
+    let active = read_context.active_schema()?;
+    let mut schemas = vec![Arc::clone(&active)];
     let mut relations = BTreeSet::new();
     let mut add = |schema: &Schema| -> Result<(), Error> {
         relations.extend(if strict { stored_for(schema, questions)? } else { stored_for_known(schema, questions) });
         Ok(())
     };
-    add(in_force.schema())?;
+    add(active.schema())?;
     let mut rollout: Option<(Rollout, Arc<str>)> = None;
     if let Some((found, version)) = read_context.rollout() {
         let ready = read_context.ready(version)?;
         add(ready.schema())?;
         rollout = Some((found, Arc::clone(&ready.text)));
-        judges.push(ready);
+        schemas.push(ready);
     }
     let stored = read_context.view.metadata().schema()?;
     let schema = FollowedSchema {
         index: read_context.view.revision(),
-        written_at: in_force.revision.unwrap_or_default(),
-        text: Arc::clone(&in_force.text),
+        written_at: active.revision.unwrap_or_default(),
+        text: Arc::clone(&active.text),
         language: stored.map_or(Language::Spicedb, |stored| stored.language),
         rollout,
         reloads: false,
         relations: relations.clone(),
     };
-    Ok(RelationScope { relations, judges: ActiveSchemas(judges), schema })
+    Ok(RelationScope { relations, schemas: ActiveSchemas(schemas), schema })
 }
 
 /// The relations by type: relationships are stored by type, so each type is read once.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::messages::{Follow, NewPoint, PointEvent, PointMessage};
 use crate::Call;
-use crate::backend::{Backend, settled};
+use crate::backend::{Backend, proposal_result};
 use crate::stream_sender::{StreamError, StreamSender};
 
 /// Duration of a lease. A silent point delays a write for that long.
@@ -66,21 +66,21 @@ impl PointSession {
     pub(super) async fn run(
         mut self,
         events: &StreamSender<PointEvent>,
-        mut words: BoxStream<'static, Result<PointMessage, Error>>,
+        mut messages: BoxStream<'static, Result<PointMessage, Error>>,
     ) -> StreamError {
         let mut renewals = Renewals::new();
         loop {
-            let said = tokio::select! {
-                word = words.next() => match word {
-                    Some(Ok(word)) => self.hear(word, &mut renewals).await,
+            let reply = tokio::select! {
+                incoming = messages.next() => match incoming {
+                    Some(Ok(incoming)) => self.handle(incoming, &mut renewals).await,
                     Some(Err(error)) => Err(error),
                     None => return None,
                 },
                 Some((number, renewed)) = renewals.next() => Ok(self.renewed(number, renewed)),
             };
-            match said {
-                Ok(Some(event)) => match events.room().await {
-                    Ok(room) => room.send(event),
+            match reply {
+                Ok(Some(event)) => match events.reserve().await {
+                    Ok(permit) => permit.send(event),
                     Err(ended) => return ended,
                 },
                 Ok(None) => {}
@@ -90,8 +90,8 @@ impl PointSession {
     }
 
     /// Processes a message, and returns the immediate answer, if any.
-    async fn hear(&mut self, word: PointMessage, renewals: &mut Renewals) -> Result<Option<PointEvent>, Error> {
-        match word {
+    async fn handle(&mut self, incoming: PointMessage, renewals: &mut Renewals) -> Result<Option<PointEvent>, Error> {
+        match incoming {
             PointMessage::Register(point) => self.register(point).await.map(Some),
             PointMessage::Renew { number, confirmed } => {
                 let connected = self.connected.borrow().clone().filter(|_| renewals.len() < RENEWALS);
@@ -159,7 +159,7 @@ impl PointSession {
         }
         let NewPoint { instance, name, version, successor_of, max_staleness } = point;
         let bounds = &self.follow.bounds;
-        let most = u32::try_from(limits::POINTS).unwrap_or(u32::MAX);
+        let max_points = u32::try_from(limits::POINTS).unwrap_or(u32::MAX);
         let register = RegisterPoint {
             instance,
             name,
@@ -168,7 +168,7 @@ impl PointSession {
             lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
             successor_of,
             key: bounds.key.as_ref().to_owned(),
-            most_of_key: bounds.most.map_or(most, NonZeroU32::get),
+            most_of_key: bounds.most.map_or(max_points, NonZeroU32::get),
         };
         let store = self.call.store;
         let has_unawaited = self.backend.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
@@ -185,8 +185,8 @@ impl PointSession {
             }
         };
         let change = ChangePoints { store, change };
-        let settled = settled::<ChangePoints>(self.backend.propose(call, change.into()).await?)?;
-        let at = settled.outcome.map_err(refused)?.unwrap_or(settled.revision);
+        let result = proposal_result::<ChangePoints>(self.backend.propose(call, change.into()).await?)?;
+        let at = result.outcome.map_err(refused)?.unwrap_or(result.revision);
         if self.follow.keeps_to_scope {
             let known = points.registration(instance, at, call.deadline).await;
             let asks = self.follow.questions.iter().map(ToString::to_string);

@@ -59,7 +59,7 @@ impl HistoryService {
         Box::pin(async move {
             let ReadLog { consistency, filter, cursor } = request;
             validation::check_filter_shape(&filter)?;
-            let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
+            let digest = Digest::new(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
             let (read_context, place) =
                 self.backend.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
             let after = place.map(StreamPosition::tuple).transpose()?;

@@ -13,7 +13,7 @@ use quorate_core::model::{
 use quorate_raft::{FeatureLevel, ProposalResult, SourceState, UndoTuples};
 
 use super::HistoryService;
-use crate::backend::{ReadContext, settled};
+use crate::backend::{ReadContext, proposal_result};
 use crate::schema_cache::ReadySchema;
 use crate::tuples::attributes;
 use crate::{Call, Consistency};
@@ -138,7 +138,7 @@ impl HistoryService {
                     return Err(Error::new(ErrorCode::ZookieFromFuture, message));
                 }
                 // As long as this view exists, history keeps what the relationships were before.
-                let Some(before) = self.backend.back(call, &read_context, range.since).await? else {
+                let Some(before) = self.backend.earlier_read_context(call, &read_context, range.since).await? else {
                     const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
                                            the relationships from a backup, and write them again";
                     return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
@@ -153,11 +153,11 @@ impl HistoryService {
                 let (answer, undo) = self.backend.pool.run(call.deadline, plan).await?;
                 let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
                 let ProposalResult { revision, outcome, .. } =
-                    settled::<UndoTuples>(self.backend.propose(call, undo.into()).await?)?;
+                    proposal_result::<UndoTuples>(self.backend.propose(call, undo.into()).await?)?;
                 // Every refusal says that a relationship, the schema or a source has changed since the plan was made.
                 if outcome.is_ok() {
                     return Ok(UndoAnswer {
-                        zookie: self.backend.written(call.store, revision, false)?.zookie,
+                        zookie: self.backend.receipt(call.store, revision, false)?.zookie,
                         ..answer
                     });
                 }
@@ -194,7 +194,7 @@ struct UndoPlanner<'a> {
     read_context: &'a ReadContext,
     range: UndoRange,
     sources: Vec<(SourceName, SourceState)>,
-    in_force: Arc<ReadySchema>,
+    active: Arc<ReadySchema>,
     rolled_out: Option<Arc<ReadySchema>>,
 }
 
@@ -205,7 +205,7 @@ impl<'a> UndoPlanner<'a> {
         sources: Vec<(SourceName, SourceState)>,
     ) -> Result<Self, Error> {
         let rolled_out = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
-        Ok(Self { read_context, range, sources, in_force: read_context.in_force()?, rolled_out })
+        Ok(Self { read_context, range, sources, active: read_context.active_schema()?, rolled_out })
     }
 
     /// The part that begins at `from`, and its command if it changes anything.
@@ -240,9 +240,9 @@ impl<'a> UndoPlanner<'a> {
             UndoPosition { after: at, updates: 0 }
         };
         let updates: Vec<TupleUpdate> = tuples.iter().filter_map(update_of).collect();
-        let updates = attributes::marked(self.in_force.schema(), &updates);
+        let updates = attributes::marked(self.active.schema(), &updates);
         let undo = (!updates.is_empty()).then(|| {
-            let schema_revision = self.read_context.judged_by(self.in_force.revision).unwrap_or_default();
+            let schema_revision = self.read_context.validation_revision(self.active.revision).unwrap_or_default();
             let preconditions = Vec::new();
             let metadata_json = String::new();
             let write = quorate_raft::WriteTuples {
@@ -279,7 +279,7 @@ impl<'a> UndoPlanner<'a> {
         } else if wanted.is_none() {
             UndoResult::Deleted
         } else {
-            let mut schemas = [&self.in_force].into_iter().chain(&self.rolled_out);
+            let mut schemas = [&self.active].into_iter().chain(&self.rolled_out);
             match schemas.try_for_each(|ready| ready.schema().check_tuple(&tuple)) {
                 Ok(()) => UndoResult::Restored,
                 Err(refused) => UndoResult::RefusedBySchema(refused.message),
@@ -290,7 +290,7 @@ impl<'a> UndoPlanner<'a> {
 
     /// Whether `key` is the value of an attribute that has got another one after the write at `at`, and outside its operation.
     fn has_later_value(&self, key: &TupleKey, at: Revision) -> Result<bool, Error> {
-        if !attributes::is_single(self.in_force.schema(), key) {
+        if !attributes::is_single(self.active.schema(), key) {
             return Ok(false);
         }
         let filter = TupleFilter {

@@ -20,9 +20,9 @@ use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamSender};
 
 /// The longest time that a lookup takes on a network thread.
-const AT_ONCE: Duration = Duration::from_micros(300);
+const INLINE_TIME: Duration = Duration::from_micros(300);
 /// The longest schema for which a lookup begins there: it looks at all that leads to the permission.
-const AT_ONCE_SCHEMA_BYTES: usize = 32 << 10;
+const INLINE_SCHEMA_BYTES: usize = 32 << 10;
 
 /// A lookup that began where its request arrived.
 struct InlineLookup<T, L, N> {
@@ -52,13 +52,13 @@ impl LookupService {
             + Send
             + 'static,
     {
-        let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, advice));
-        let begun = self.begin_at_once(call, &read_context, version, &begin, next.clone());
+        let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, advice));
+        let begun = self.begin_inline(call, &read_context, version, &begin, next.clone());
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
-                let sent = send(&outlet, found).await;
+                let sent = send(&sender, found).await;
                 let Some((lookup, next)) = left.filter(|_| sent.is_ok()) else {
-                    outlet.end(sent);
+                    sender.end(sent);
                     return Ok(batches);
                 };
                 // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
@@ -71,13 +71,13 @@ impl LookupService {
                 (progress, lookup, next)
             }
         };
-        tokio::spawn(progress.run(outlet, lookup, next));
+        tokio::spawn(progress.run(sender, lookup, next));
         Ok(batches)
     }
 
     /// Finds the first results, if that needs next to no time, no disk, and little stack. Most lookups have few, and are
     /// complete then. All other cases, errors included, are left to the pool.
-    fn begin_at_once<T, L, N>(
+    fn begin_inline<T, L, N>(
         &self,
         call: Call,
         read_context: &ReadContext,
@@ -91,10 +91,10 @@ impl LookupService {
         if !self.backend.pool.has_time() || monotonic() >= call.deadline {
             return None;
         }
-        let ready = read_context.ready_at_hand(version).filter(|ready| ready.text.len() <= AT_ONCE_SCHEMA_BYTES)?;
+        let ready = read_context.cached_schema(version).filter(|ready| ready.text.len() <= INLINE_SCHEMA_BYTES)?;
         let turn =
             BatchContext { now: call.past.at.unwrap_or(self.backend.views().ok()?.now()), ..BatchContext::default() };
-        let bounds = LookupBudget { brief_until: Some(Instant::now() + AT_ONCE), ..LookupBudget::default() };
+        let bounds = LookupBudget { brief_until: Some(Instant::now() + INLINE_TIME), ..LookupBudget::default() };
         let look_up = || {
             let lookup = begin(&ready, bounds)?;
             next(lookup, &ready, &*read_context.view.reader(StorageTier::Memory), &turn)
@@ -169,7 +169,7 @@ impl BatchRunner {
     {
         let mut under_way = Some((lookup, next));
         while let Some((lookup, mut next)) = under_way.take() {
-            let room = batches.room().await?;
+            let permit = batches.reserve().await?;
             let view = Arc::clone(&self.view);
             let ready = Arc::clone(&self.ready);
             let views = Arc::clone(&self.views);
@@ -179,10 +179,10 @@ impl BatchRunner {
                 let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
                 Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)))))
             };
-            let batch = batches.while_read(self.pool.go_on(batches.step(self.batch_timeout), work)).await?;
+            let batch = batches.while_read(self.pool.resume_evaluation(batches.step(self.batch_timeout), work)).await?;
             let Some((found, left)) = batch else { return Ok(()) };
             if !found.is_empty() {
-                room.send(found);
+                permit.send(found);
             }
             under_way = left;
         }
@@ -193,7 +193,7 @@ impl BatchRunner {
 /// Sends what was found before the stream began.
 async fn send<T>(batches: &StreamSender<Vec<T>>, found: Vec<T>) -> Result<(), StreamError> {
     if !found.is_empty() {
-        batches.room().await?.send(found);
+        batches.reserve().await?.send(found);
     }
     Ok(())
 }

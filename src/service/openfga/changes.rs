@@ -64,11 +64,11 @@ struct Changelog {
     created_at: TimestampMs,
 }
 
-/// All changes up to `through` were reported, and `told` updates of the next transaction.
+/// All changes up to `through` were reported, and `reported` updates of the next transaction.
 #[derive(Debug, Clone, Copy)]
 struct ChangePosition {
     through: Revision,
-    told: u64,
+    reported: u64,
 }
 
 /// The changes, the state that they lead to, and the position to continue at.
@@ -93,7 +93,7 @@ impl OpenfgaService {
             let ReadChanges { object_type, start, cursor, most } = asked;
             let of_type = object_type.as_ref().map(TypeName::as_str);
             let lineage = self.backend.lineage()?;
-            let digest = Digest::of(call.store, PagedRead::Changes { object_type: of_type });
+            let digest = Digest::new(call.store, PagedRead::Changes { object_type: of_type });
             // Clients must see their own writes.
             let mut state = Requirement::FullyConsistent;
             let mut from = ChangesStart::Start(start);
@@ -107,8 +107,8 @@ impl OpenfgaService {
                 }
                 cursor.belongs(lineage, digest)?;
                 from = match cursor.after {
-                    StreamPosition::Changes { told } => {
-                        ChangesStart::Changes(ChangePosition { through: cursor.revision, told })
+                    StreamPosition::Changes { reported } => {
+                        ChangesStart::Changes(ChangePosition { through: cursor.revision, reported })
                     }
                     after => {
                         state = Requirement::AtExactSnapshot(cursor.revision);
@@ -126,9 +126,9 @@ impl OpenfgaService {
                 begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
                 created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
             };
-            let tell = move |cancel_token: &CancelToken| log.tell(from, &read_context, cancel_token);
-            let told = self.backend.pool.evaluate(call.deadline, tell).await.map_err(expired)?;
-            let (items, through, after) = told.map_err(|until| OpenfgaError::StartExpired { until })?;
+            let next_batch = move |cancel_token: &CancelToken| log.next_batch(from, &read_context, cancel_token);
+            let reported = self.backend.pool.evaluate(call.deadline, next_batch).await.map_err(expired)?;
+            let (items, through, after) = reported.map_err(|until| OpenfgaError::StartExpired { until })?;
             let next = Cursor { lineage, revision: through, digest, after };
             Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })
         })
@@ -136,12 +136,14 @@ impl OpenfgaService {
 
     /// Whether a cursor with this digest belongs to changes of the same store, to all or to those of one type.
     async fn is_of_changes(&self, call: Call, digest: Digest) -> Result<bool, OpenfgaError> {
-        let is_of = |object_type: Option<&str>| digest == Digest::of(call.store, PagedRead::Changes { object_type });
+        let is_of = |object_type: Option<&str>| digest == Digest::new(call.store, PagedRead::Changes { object_type });
         if is_of(None) {
             return Ok(true);
         }
-        match self.settle_at(call, Requirement::MinimizeLatency, None).await {
-            Ok(settled) => Ok(settled.ready.schema().definitions.keys().any(|name| is_of(Some(name.as_str())))),
+        match self.model_context_at(call, Requirement::MinimizeLatency, None).await {
+            Ok(model_context) => {
+                Ok(model_context.ready.schema().definitions.keys().any(|name| is_of(Some(name.as_str()))))
+            }
             Err(OpenfgaError::NoModel(_)) => Ok(false),
             Err(problem) => Err(problem),
         }
@@ -165,7 +167,7 @@ fn expired(error: Error) -> OpenfgaError {
 
 impl Changelog {
     /// The changes after `from`, and the position to continue at.
-    fn tell(
+    fn next_batch(
         &self,
         from: ChangesStart,
         read_context: &ReadContext,
@@ -178,7 +180,7 @@ impl Changelog {
                 for _ in 0..ATTEMPTS {
                     match self.since(start, read_context, cancel_token) {
                         Err(error) if error.code == ErrorCode::RevisionExpired => {}
-                        told => return told,
+                        reported => return reported,
                     }
                 }
                 Err(Error::new(ErrorCode::Unavailable, "history is being removed faster than it is read; try again"))
@@ -194,7 +196,7 @@ impl Changelog {
         cancel_token: &CancelToken,
     ) -> Result<ChangesSince, Error> {
         if self.is_readable(self.begin) {
-            return self.read(ChangePosition { through: self.begin, told: 0 }, start, cancel_token).map(Ok);
+            return self.read(ChangePosition { through: self.begin, reported: 0 }, start, cancel_token).map(Ok);
         }
         let Some(since) = start else { return self.state(read_context, None, cancel_token).map(Ok) };
         // Searched first: what expires after that makes the read fail, or concerns nothing that it returns.
@@ -221,7 +223,7 @@ impl Changelog {
         Ok((
             items,
             read_context.zookie.revision,
-            last.map_or(StreamPosition::Changes { told: 0 }, StreamPosition::Tuple),
+            last.map_or(StreamPosition::Changes { reported: 0 }, StreamPosition::Tuple),
         ))
     }
 
@@ -239,7 +241,7 @@ impl Changelog {
             let middle = expired + (readable - expired) / 2;
             if self.is_readable(Revision::new(middle)) { readable = middle } else { expired = middle }
         }
-        ChangePosition { through: Revision::new(readable), told: 0 }
+        ChangePosition { through: Revision::new(readable), reported: 0 }
     }
 
     fn read(
@@ -248,7 +250,8 @@ impl Changelog {
         start: Option<TimestampMs>,
         cancel_token: &CancelToken,
     ) -> Result<ChangeBatch, Error> {
-        let batch = |items, ChangePosition { through, told }| (items, through, StreamPosition::Changes { told });
+        let batch =
+            |items, ChangePosition { through, reported }| (items, through, StreamPosition::Changes { reported });
         let mut items = Vec::new();
         let mut time = self.created_at;
         while cancel_token.waits() {
@@ -260,20 +263,20 @@ impl Changelog {
                 let next = || part.records[at + 1..].iter().find_map(|(_, later)| later.written_at());
                 let is_late = start.is_none_or(|start| known.or_else(next).is_none_or(|time| time >= start));
                 time = known.unwrap_or_else(|| time.max(start.filter(|_| is_late).unwrap_or_default()));
-                for update in record.updates.iter().skip(usize::try_from(place.told).unwrap_or(usize::MAX)) {
+                for update in record.updates.iter().skip(usize::try_from(place.reported).unwrap_or(usize::MAX)) {
                     if items.len() == self.most {
                         return Ok(batch(items, place));
                     }
-                    place.told += 1;
+                    place.reported += 1;
                     let key = &update.tuple.key;
                     if is_late && self.object_type.as_ref().is_none_or(|wanted| *wanted == key.resource.object_type) {
                         items.push(change(&update.tuple, update.kind, time));
                     }
                 }
-                place = ChangePosition { through: *revision, told: 0 };
+                place = ChangePosition { through: *revision, reported: 0 };
             }
             if part.records.is_empty() {
-                place = ChangePosition { through: place.through.max(part.through), told: 0 };
+                place = ChangePosition { through: place.through.max(part.through), reported: 0 };
                 break;
             }
         }

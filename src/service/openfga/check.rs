@@ -22,18 +22,19 @@ impl OpenfgaService {
     pub fn check(
         &self,
         call: Call,
-        terms: QueryOptions,
+        options: QueryOptions,
         key: TupleKey,
     ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
         Box::pin(async move {
-            let QueryOptions { model, consistency, contextual, context } = terms;
-            let settled = self.settle(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
+            let QueryOptions { model, consistency, contextual, context } = options;
+            let model_context =
+                self.model_context(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
             let is_in = |rollout: &Rollout| rollout.judges(&key.resource, &key.subject.object);
-            let settled = self.rolled_out(call, settled, is_in).await?;
-            validation::question(settled.ready.schema(), &key)?;
-            let settled = settled.with(contextual)?;
+            let model_context = self.rolled_out(call, model_context, is_in).await?;
+            validation::question(model_context.ready.schema(), &key)?;
+            let model_context = model_context.with(contextual)?;
             let item = item(CheckQuery { key, contextual: Vec::new(), context });
-            let ModelContext { read_context, model, .. } = settled;
+            let ModelContext { read_context, model, .. } = model_context;
             let answer = self.checks.check_from(call, read_context, item.clone(), Explain::No).await?;
             Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
         })
@@ -50,17 +51,20 @@ impl OpenfgaService {
         Box::pin(async move {
             let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
             let scope = AnswerTypes::Types(types.into_iter().collect());
-            let settled = self.settle(call, &consistency, scope, model).await?;
-            let rolled_out = self.rolled_out(call, settled.clone(), |_| true).await?;
-            let rollout =
-                settled.read_context.rollout().map(|(rollout, _)| rollout).filter(|_| rolled_out.by != settled.by);
+            let model_context = self.model_context(call, &consistency, scope, model).await?;
+            let rolled_out = self.rolled_out(call, model_context.clone(), |_| true).await?;
+            let rollout = model_context
+                .read_context
+                .rollout()
+                .map(|(rollout, _)| rollout)
+                .filter(|_| rolled_out.by != model_context.by);
             // Questions with the same contextual relationships and the same model share intermediate results.
             let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
             let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
             for (place, mut asked) in asked.into_iter().enumerate() {
                 let is_in = rollout.is_some_and(|it| it.judges(&asked.key.resource, &asked.key.subject.object));
-                let judge = if is_in { &rolled_out } else { &settled };
-                let fits = validation::question(judge.ready.schema(), &asked.key);
+                let chosen = if is_in { &rolled_out } else { &model_context };
+                let fits = validation::question(chosen.ready.schema(), &asked.key);
                 let is_asked = fits.is_ok();
                 answers.push(fits.err().map(Err));
                 if is_asked {
@@ -74,11 +78,11 @@ impl OpenfgaService {
                 }
             }
             let groups = groups.into_iter().map(|(contextual, is_in, items)| {
-                let settled = if is_in { rolled_out.clone() } else { settled.clone() }.with(contextual);
+                let model_context = if is_in { rolled_out.clone() } else { model_context.clone() }.with(contextual);
                 async move {
                     let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
-                    let answers = match settled {
-                        Ok(settled) => self.check_group(call, settled, items).await,
+                    let answers = match model_context {
+                        Ok(model_context) => self.check_group(call, model_context, items).await,
                         Err(problem) => vec![Err(problem); places.len()],
                     };
                     places.into_iter().zip(answers)
@@ -89,17 +93,17 @@ impl OpenfgaService {
             }
             let answers =
                 answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
-            Ok(settled.judged(answers.collect()))
+            Ok(model_context.answer(answers.collect()))
         })
     }
 
     async fn check_group(
         &self,
         call: Call,
-        settled: ModelContext,
+        model_context: ModelContext,
         items: Vec<CheckItem>,
     ) -> Vec<Result<bool, OpenfgaError>> {
-        let part = EvaluationContext(settled.read_context.clone());
+        let part = EvaluationContext(model_context.read_context.clone());
         let asked = items.clone();
         let answers = self
             .backend
@@ -111,9 +115,9 @@ impl OpenfgaService {
             Err(error) => return vec![Err(OpenfgaError::from(error)); items.len()],
         };
         METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-        self.checks.note_paths(call, &settled.read_context, decision_log::note_all(&items, &answers)).await;
-        let judge = |(item, answer): (&CheckItem, Result<ItemAnswer, Error>)| decided(item, answer?.decision);
-        items.iter().zip(answers).map(judge).collect()
+        self.checks.note_paths(call, &model_context.read_context, decision_log::note_all(&items, &answers)).await;
+        let to_bool = |(item, answer): (&CheckItem, Result<ItemAnswer, Error>)| decided(item, answer?.decision);
+        items.iter().zip(answers).map(to_bool).collect()
     }
 }
 

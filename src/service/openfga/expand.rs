@@ -54,24 +54,25 @@ impl OpenfgaService {
     pub fn expand(
         &self,
         call: Call,
-        terms: QueryOptions,
+        options: QueryOptions,
         object: ObjectRef,
         relation: RelationName,
     ) -> BoxFuture<'_, Result<ModelAnswer<Tree>, OpenfgaError>> {
         Box::pin(async move {
-            let QueryOptions { model, consistency, contextual, context: _ } = terms;
-            let settled = self.settle(call, &consistency, AnswerTypes::Type(&object.object_type), model).await?;
-            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&object)).await?;
-            let fits = validation::object(settled.ready.schema(), &object, &relation);
+            let QueryOptions { model, consistency, contextual, context: _ } = options;
+            let model_context =
+                self.model_context(call, &consistency, AnswerTypes::Type(&object.object_type), model).await?;
+            let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&object)).await?;
+            let fits = validation::object(model_context.ready.schema(), &object, &relation);
             fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
-            let settled = settled.with(contextual)?;
-            let read_context = settled.read_context.clone();
-            let ready = settled.ready.clone();
+            let model_context = model_context.with(contextual)?;
+            let read_context = model_context.read_context.clone();
+            let ready = model_context.ready.clone();
             let grow = move |_: &CancelToken| {
                 TreeBuilder { schema: ready.schema(), read_context: &read_context, at: (object, relation) }.tree()
             };
             let tree = self.backend.pool.evaluate(call.deadline, grow).await?;
-            Ok(settled.judged(tree))
+            Ok(model_context.answer(tree))
         })
     }
 }

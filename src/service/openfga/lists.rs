@@ -26,25 +26,26 @@ impl OpenfgaService {
     pub fn list_objects(
         &self,
         call: Call,
-        terms: QueryOptions,
+        options: QueryOptions,
         question: ResourceQuestion,
     ) -> BoxFuture<'_, Result<ModelAnswer<mpsc::Receiver<Result<Vec<ObjectId>, Error>>>, OpenfgaError>> {
         Box::pin(async move {
-            let settled = self.settle_list(call, &terms, &question.resource_type).await?;
-            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.subject.object)).await?;
-            let schema = settled.ready.schema();
+            let model_context = self.list_context(call, &options, &question.resource_type).await?;
+            let model_context =
+                self.rolled_out(call, model_context, |rollout| rollout.has(&question.subject.object)).await?;
+            let schema = model_context.ready.schema();
             validation::relation(schema, &question.resource_type, &question.permission)?;
             let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
             validation::user(schema, &question.subject).map_err(invalid)?;
-            let settled = settled.with(terms.contextual)?;
-            let now = settled.read_context.now;
-            let check_context = settled.read_context.check_context(terms.context);
+            let model_context = model_context.with(options.contextual)?;
+            let now = model_context.read_context.now;
+            let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
                 ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
             };
             let (progress, lookup) =
-                self.lookups.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
-            let (outlet, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, "ask again"));
+                self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
+            let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
             let next = |mut lookup: ResourceLookup,
                         ready: &ReadySchema,
                         tuples: &dyn TupleReader,
@@ -54,8 +55,8 @@ impl OpenfgaService {
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-            tokio::spawn(progress.run(outlet, lookup, next));
-            Ok(settled.judged(batches))
+            tokio::spawn(progress.run(sender, lookup, next));
+            Ok(model_context.answer(batches))
         })
     }
 
@@ -64,33 +65,33 @@ impl OpenfgaService {
     pub fn list_users(
         &self,
         call: Call,
-        terms: QueryOptions,
+        options: QueryOptions,
         question: SubjectQuestion,
     ) -> BoxFuture<'_, Result<ModelAnswer<Vec<SubjectRef>>, OpenfgaError>> {
         Box::pin(async move {
-            let settled = self.settle_list(call, &terms, &question.resource.object_type).await?;
-            let settled = self.rolled_out(call, settled, |rollout| rollout.has(&question.resource)).await?;
-            let schema = settled.ready.schema();
+            let model_context = self.list_context(call, &options, &question.resource.object_type).await?;
+            let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&question.resource)).await?;
+            let schema = model_context.ready.schema();
             let asked_for = (question.subject_type.clone(), question.subject_relation.clone());
             match &question.subject_relation {
                 None => validation::object_type(schema, &question.subject_type)?,
                 Some(name) => validation::relation(schema, &question.subject_type, name).map(drop)?,
             }
             validation::relation(schema, &question.resource.object_type, &question.permission)?;
-            let settled = settled.with(terms.contextual)?;
+            let model_context = model_context.with(options.contextual)?;
             if question.resource.object_id.is_wildcard() {
                 // No relationship can be about a wildcard object, so OpenFGA only finds the userset itself.
                 let userset = SubjectRef { object: question.resource, relation: Some(question.permission) };
                 let is_itself = asked_for == (userset.object.object_type.clone(), userset.relation.clone());
-                return Ok(settled.judged(is_itself.then_some(userset).into_iter().collect()));
+                return Ok(model_context.answer(is_itself.then_some(userset).into_iter().collect()));
             }
-            let check_context = settled.read_context.check_context(terms.context);
+            let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
                 SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
             };
             let (progress, lookup) =
-                self.lookups.begin_lookup(call, settled.read_context.clone(), settled.by, begin).await?;
-            let (outlet, mut batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_terms(call, "ask again"));
+                self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
+            let (sender, mut batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
             let next =
                 |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
                     let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
@@ -99,7 +100,7 @@ impl OpenfgaService {
                     let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                     Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };
-            tokio::spawn(progress.run(outlet, lookup, next));
+            tokio::spawn(progress.run(sender, lookup, next));
             let mut users = Vec::new();
             while let Some(batch) = batches.recv().await {
                 let batch = batch?;
@@ -113,17 +114,17 @@ impl OpenfgaService {
                     SubjectRef { object: ObjectRef { object_type, object_id }, relation }
                 }));
             }
-            Ok(settled.judged(users))
+            Ok(model_context.answer(users))
         })
     }
 
-    async fn settle_list(
+    async fn list_context(
         &self,
         call: Call,
-        terms: &QueryOptions,
+        options: &QueryOptions,
         about: &TypeName,
     ) -> Result<ModelContext, OpenfgaError> {
-        self.settle(call, &terms.consistency, AnswerTypes::Type(about), terms.model).await
+        self.model_context(call, &options.consistency, AnswerTypes::Type(about), options.model).await
     }
 }
 

@@ -1,5 +1,5 @@
 //! The use cases of OpenFGA's clients, for stores in its language. Models are never removed. A request names one or is
-//! judged by the latest, and stored relationships count as far as that model accepts them.
+//! evaluated under the latest, and stored relationships count as far as that model accepts them.
 //!
 //! `model_context` determines the read context of an answer, and `validation` checks names and relationships against a model; the other
 //! files are the use cases. The caller has split the texts of the protocol into names. The log index orders everything:
@@ -11,6 +11,7 @@
 //! that, so [`CONSISTENCY`] asks for all that was acknowledged before the request began. That costs a confirmation by
 //! the leader, shared by all requests that wait for it. Clients can ask for less, or send the zookie of a write.
 
+mod assertions;
 mod changes;
 mod check;
 mod error;
@@ -19,8 +20,6 @@ mod lists;
 mod model_context;
 mod models;
 mod read;
-#[cfg(test)]
-mod schema_tests;
 mod stores;
 #[cfg(test)]
 mod tests;

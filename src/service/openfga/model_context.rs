@@ -1,4 +1,4 @@
-//! The basis of an answer: the state, the model, and the relationships that the client sends along.
+//! The read context of an answer: the state, the model, and the relationships that the client sends along.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::backend::{ReadContext, SchemaChoice};
 use crate::schema_cache::ReadySchema;
 use crate::{Call, Consistency};
 
-/// The basis of an answer.
+/// The read context of an answer.
 #[derive(Clone)]
 pub(super) struct ModelContext {
     /// Evaluated against schema version `by` only.
@@ -38,24 +38,24 @@ impl ModelContext {
         // Of several with the same key, the first counts in OpenFGA, but the last in an overlay.
         let contextual = contextual.into_iter().rev();
         let view: Arc<dyn ReadView> = Arc::new(Overlay::new(Arc::clone(&self.read_context.view), contextual));
-        let read_context = self.read_context.judged_by_alone(self.by, view);
+        let read_context = self.read_context.pinned_to(self.by, view);
         Ok(Self { read_context, ..self })
     }
 
-    /// The revision by which apply knows the models that judged a write: since when they apply.
-    pub(super) fn judged_by(&self) -> Revision {
-        self.read_context.judged_by(Some(self.at)).unwrap_or(self.at)
+    /// The revision by which apply knows the models that validated a write: since when they apply.
+    pub(super) fn validation_revision(&self) -> Revision {
+        self.read_context.validation_revision(Some(self.at)).unwrap_or(self.at)
     }
 
-    /// An answer on this basis.
-    pub(super) fn judged<T>(&self, value: T) -> ModelAnswer<T> {
+    /// An answer on this read context.
+    pub(super) fn answer<T>(&self, value: T) -> ModelAnswer<T> {
         ModelAnswer { value, model: self.model, zookie: self.read_context.zookie }
     }
 }
 
 impl OpenfgaService {
-    /// The basis of a request about the objects in `scope`.
-    pub(super) async fn settle(
+    /// The read context of a request about the objects in `scope`.
+    pub(super) async fn model_context(
         &self,
         call: Call,
         consistency: &Consistency,
@@ -68,8 +68,8 @@ impl OpenfgaService {
         self.under_model(call, read_context, is_newest, named).await
     }
 
-    /// The basis of a request that is about no objects.
-    pub(super) async fn settle_at(
+    /// The read context of a request that is about no objects.
+    pub(super) async fn model_context_at(
         &self,
         call: Call,
         requirement: Requirement,
@@ -100,7 +100,7 @@ impl OpenfgaService {
         };
         let view = Arc::clone(&read_context.view);
         let by = SchemaChoice::Model(at);
-        let read_context = read_context.judged_by_alone(by, view);
+        let read_context = read_context.pinned_to(by, view);
         let ready = self.ready(call, &read_context, by).await?;
         // A schema of another language does not count.
         let Some(model) = ready.model else { return Err(OpenfgaError::NoModel(self.ulid(call.store)?)) };
@@ -117,15 +117,16 @@ impl OpenfgaService {
     pub(super) async fn rolled_out(
         &self,
         call: Call,
-        settled: ModelContext,
+        model_context: ModelContext,
         is_in: impl Fn(&Rollout) -> bool,
     ) -> Result<ModelContext, OpenfgaError> {
-        let rollout = settled.read_context.rollout().filter(|(rollout, _)| settled.is_latest && is_in(rollout));
-        let Some((_, by)) = rollout else { return Ok(settled) };
-        let view = Arc::clone(&settled.read_context.view);
-        let read_context = settled.read_context.judged_by_alone(by, view);
+        let rollout =
+            model_context.read_context.rollout().filter(|(rollout, _)| model_context.is_latest && is_in(rollout));
+        let Some((_, by)) = rollout else { return Ok(model_context) };
+        let view = Arc::clone(&model_context.read_context.view);
+        let read_context = model_context.read_context.pinned_to(by, view);
         let ready = self.ready(call, &read_context, by).await?;
-        Ok(ModelContext { read_context, by, ready, ..settled })
+        Ok(ModelContext { read_context, by, ready, ..model_context })
     }
 
     async fn ready(
@@ -134,7 +135,7 @@ impl OpenfgaService {
         read_context: &ReadContext,
         by: SchemaChoice,
     ) -> Result<Arc<ReadySchema>, OpenfgaError> {
-        if let Some(ready) = read_context.ready_at_hand(by) {
+        if let Some(ready) = read_context.cached_schema(by) {
             return Ok(ready);
         }
         let read_context = read_context.clone();

@@ -1,15 +1,15 @@
 //! Models: never changed or removed, read by their ids, and listed from the newest on.
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
+use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ModelUlid, Revision};
 use quorate_core::schema::SchemaError;
 use quorate_raft::{FeatureLevel, OpenfgaChange, WriteModel};
 use quorate_storage::store::StoredModel;
 use rand::random;
 
-use super::{CheckQuery, ListPage, ModelAnswer, OpenfgaError, OpenfgaService, validation};
-use crate::backend::{keyed, settled};
+use super::{ListPage, ModelAnswer, OpenfgaError, OpenfgaService};
+use crate::backend::{keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
 use crate::schema_text::to_stored;
 use crate::{Call, WriteReceipt};
@@ -51,28 +51,28 @@ impl OpenfgaService {
                 keyed(key, RepeatableWrite::Schema { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
             // A client that sent a message has not seen its JSON, so a position in that would mislead.
             let is_json = text.trim_start().starts_with('{');
-            let told = move |error: SchemaError| if is_json { error.message } else { error.to_string() };
-            let judge = move || Ok(to_stored(text).map_err(told));
-            let text = self.backend.pool.run(call.deadline, judge).await?.map_err(OpenfgaError::InvalidModel)?;
+            let describe = move |error: SchemaError| if is_json { error.message } else { error.to_string() };
+            let validate = move || Ok(to_stored(text).map_err(describe));
+            let text = self.backend.pool.run(call.deadline, validate).await?.map_err(OpenfgaError::InvalidModel)?;
             let id = id.unwrap_or(ModelUlid::new(views.now(), random()));
             let write = WriteModel { store: call.store, id, text: text.clone() };
             let change = match request {
                 Some(request) => OpenfgaChange::WriteModelOnce { write, request },
                 None => OpenfgaChange::WriteModel(write),
             };
-            let written = settled::<OpenfgaChange>(self.backend.propose(call, change.into()).await?)?;
+            let written = proposal_result::<OpenfgaChange>(self.backend.propose(call, change.into()).await?)?;
             if written.outcome.is_err() && *self.read_model(call, id).await?.schema.text != *text {
                 return Err(OpenfgaError::Conflict(format!("no model was written: another one has the id {id}")));
             }
-            let model = if written.repeated { self.brought_by(call, written.revision).await? } else { id };
+            let model = if written.repeated { self.model_written_at(call, written.revision).await? } else { id };
             let WriteReceipt { zookie, replayed } =
-                self.backend.written(call.store, written.revision, written.repeated)?;
+                self.backend.receipt(call.store, written.revision, written.repeated)?;
             Ok(ModelAnswer { value: replayed, model, zookie })
         })
     }
 
     /// The model that the entry at `at` wrote.
-    async fn brought_by(&self, call: Call, at: Revision) -> Result<ModelUlid, OpenfgaError> {
+    async fn model_written_at(&self, call: Call, at: Revision) -> Result<ModelUlid, OpenfgaError> {
         let view = self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?.view;
         let after = Revision::new(at.index().saturating_add(1));
         let found =
@@ -85,9 +85,9 @@ impl OpenfgaService {
     pub fn read_model(&self, call: Call, id: ModelUlid) -> BoxFuture<'_, Result<StoredModel, OpenfgaError>> {
         Box::pin(async move {
             // It never changes, so any state that has it will do.
-            let settled = self.settle_at(call, Requirement::MinimizeLatency, Some(id)).await?;
-            let view = settled.read_context.view;
-            let at = settled.at;
+            let model_context = self.model_context_at(call, Requirement::MinimizeLatency, Some(id)).await?;
+            let view = model_context.read_context.view;
+            let at = model_context.at;
             let after = Revision::new(at.index().saturating_add(1));
             let found =
                 self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().list(after, 1)?)).await?;
@@ -125,52 +125,6 @@ impl OpenfgaService {
                 Ok(Some(ListPage { items, more: !view.metadata().models().list(before, 1)?.is_empty() }))
             };
             self.backend.pool.run(call.deadline, list).await?.ok_or(OpenfgaError::InvalidCursor)
-        })
-    }
-}
-
-// The assertions of a model: stored for test tools, and not evaluated here. Only their questions are validated.
-
-/// Limit of the assertions of one model, in bytes.
-const ASSERTIONS_BYTES: usize = 64_000;
-
-impl OpenfgaService {
-    /// Replaces the assertions of a model by `bytes`, which encode `asserted`.
-    pub fn write_assertions<'a>(
-        &'a self,
-        call: Call,
-        model: ModelUlid,
-        asserted: &'a [CheckQuery],
-        bytes: Vec<u8>,
-    ) -> BoxFuture<'a, Result<Zookie, OpenfgaError>> {
-        Box::pin(async move {
-            if bytes.len() > ASSERTIONS_BYTES {
-                return Err(OpenfgaError::Validation(format!(
-                    "the assertions have {} bytes; the limit is {ASSERTIONS_BYTES}",
-                    bytes.len()
-                )));
-            }
-            let judged = self.settle_at(call, Requirement::MinimizeLatency, Some(model)).await?;
-            for CheckQuery { key, contextual, context: _ } in asserted {
-                let schema = judged.ready.schema();
-                validation::question(schema, key)?;
-                let fits = contextual.iter().try_for_each(|tuple| validation::tuple(schema, tuple));
-                fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
-            }
-            let change = OpenfgaChange::WriteAssertions { store: call.store, model, bytes };
-            let written = settled::<OpenfgaChange>(self.backend.propose(call, change.into()).await?)?;
-            let refused = |refusal| Error::new(ErrorCode::Internal, format!("assertions came to {refusal:?}"));
-            written.outcome.map_err(refused)?;
-            Ok(self.backend.written(call.store, written.revision, written.repeated)?.zookie)
-        })
-    }
-
-    /// The assertions of a model; empty if there are none.
-    pub fn read_assertions(&self, call: Call, model: ModelUlid) -> BoxFuture<'_, Result<Vec<u8>, OpenfgaError>> {
-        Box::pin(async move {
-            let settled = self.settle_at(call, Requirement::FullyConsistent, Some(model)).await?;
-            let view = settled.read_context.view;
-            Ok(self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().assertions(model)?)).await?)
         })
     }
 }

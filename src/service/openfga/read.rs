@@ -36,7 +36,7 @@ impl OpenfgaService {
     pub fn read(&self, call: Call, read: Read) -> BoxFuture<'_, Result<Page<(Tuple, TimestampMs)>, OpenfgaError>> {
         Box::pin(async move {
             let Read { consistency, filter, cursor, most } = read;
-            let digest = Digest::of(call.store, PagedRead::Export { filter: Some(&filter) });
+            let digest = Digest::new(call.store, PagedRead::Export { filter: Some(&filter) });
             let (read_context, after) = match cursor.as_str() {
                 "" => {
                     let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);

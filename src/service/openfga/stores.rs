@@ -15,7 +15,7 @@ use rand::random;
 
 use super::{ListPage, OpenfgaError, OpenfgaService};
 use crate::Call;
-use crate::backend::settled;
+use crate::backend::proposal_result;
 
 /// Stores that are read at once.
 const AT_ONCE: usize = 1000;
@@ -61,7 +61,7 @@ impl OpenfgaService {
         id: Option<StoreUlid>,
     ) -> BoxFuture<'_, Result<Store, OpenfgaError>> {
         Box::pin(async move {
-            self.stores.require_level_of(call, Language::Openfga).await?;
+            self.stores.require_language(call, Language::Openfga).await?;
             let ulid = id.unwrap_or(StoreUlid::new(self.backend.views()?.now(), random()));
             let own = StoreName::new(&format!("fga-{}", ulid.to_string().to_lowercase())).map_err(Error::from)?;
             let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];
@@ -69,10 +69,10 @@ impl OpenfgaService {
                 let Some(called) = called else { continue };
                 let create = CreateStore { ulid, name: called, language: Language::Openfga };
                 let change = OpenfgaChange::CreateStore { create, label };
-                let created = settled::<CreateStore>(self.backend.propose(call, change.into()).await?)?;
+                let created = proposal_result::<CreateStore>(self.backend.propose(call, change.into()).await?)?;
                 match created.outcome {
                     Ok(id) => {
-                        self.backend.written(id, created.revision, created.repeated)?;
+                        self.backend.receipt(id, created.revision, created.repeated)?;
                         return Ok(Store { id, ulid, name, created_at: ulid.time() });
                     }
                     Err(CreateStoreRefusal::Exists) => {}

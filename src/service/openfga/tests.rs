@@ -1,5 +1,7 @@
 //! What OpenFGA's clients rely on, and where it differs from the other APIs.
 
+mod schema;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,8 +94,8 @@ impl World {
         self.change(&[], writes, false).await.unwrap();
     }
 
-    async fn ask(&self, text: &str, terms: QueryOptions) -> Result<bool, OpenfgaError> {
-        self.fga().check(self.call, terms, key(text)).await.map(|judged| judged.value)
+    async fn ask(&self, text: &str, options: QueryOptions) -> Result<bool, OpenfgaError> {
+        self.fga().check(self.call, options, key(text)).await.map(|answer| answer.value)
     }
 
     async fn check(&self, text: &str) -> Result<bool, OpenfgaError> {
@@ -201,7 +203,7 @@ async fn a_question_names_a_model_or_takes_the_latest_on_any_node() {
     }
     let latest = world.fga().check(world.call, QueryOptions::default(), key("doc:1#viewer@user:anne")).await.unwrap();
     assert_eq!(latest.model, later);
-    // A write is judged by the latest as well, though this node does not know it.
+    // A write is validated by the latest as well, though this node does not know it.
     let refused = world.change(&[], &["doc:3#blocked@user:bob"], false).await;
     assert!(matches!(refused, Err(OpenfgaError::InvalidTuple { .. })), "{refused:?}");
     let unknown = ModelUlid::from_bytes([1; 16]);
@@ -272,9 +274,9 @@ async fn collect(
 async fn relationships_come_along_with_every_question() {
     let world = World::new(MODEL).await;
     world.write(&["doc:1#viewer@group:a#member", "doc:2#parent@doc:1", "doc:3#viewer@user:bob"]).await;
-    let terms = || with(&["group:a#member@user:anne", "doc:3#viewer@group:a#member"], "{}");
+    let options = || with(&["group:a#member@user:anne", "doc:3#viewer@group:a#member"], "{}");
     assert_eq!(world.check("doc:2#can_view@user:anne").await, Ok(false));
-    assert_eq!(world.ask("doc:2#can_view@user:anne", terms()).await, Ok(true));
+    assert_eq!(world.ask("doc:2#can_view@user:anne", options()).await, Ok(true));
     let bad = with(&["doc:3#viewer@group:a"], "{}");
     assert!(matches!(world.ask("doc:2#viewer@user:anne", bad).await, Err(OpenfgaError::InvalidTuple { .. })));
     // An implicit relationship cannot be written, but can be sent along.
@@ -291,7 +293,7 @@ async fn relationships_come_along_with_every_question() {
         permission: RelationName::kept("can_view").unwrap(),
         subject: key("doc:1#viewer@user:anne").subject,
     };
-    let listed = world.fga().list_objects(world.call, terms(), question).await.unwrap();
+    let listed = world.fga().list_objects(world.call, options(), question).await.unwrap();
     assert_eq!(collect(listed.value).await.unwrap(), ["1", "2", "3"]);
     let question = SubjectQuestion {
         resource: key("doc:3#viewer@user:a").resource,
@@ -300,19 +302,19 @@ async fn relationships_come_along_with_every_question() {
         subject_relation: None,
     };
     let of_nothing = SubjectQuestion { resource: key("doc:*#viewer@user:a").resource, ..question.clone() };
-    assert_eq!(world.fga().list_users(world.call, terms(), of_nothing.clone()).await.unwrap().value, []);
+    assert_eq!(world.fga().list_users(world.call, options(), of_nothing.clone()).await.unwrap().value, []);
     let itself = key("doc:1#viewer@doc:*").subject;
     let itself = SubjectRef { relation: Some(of_nothing.permission.clone()), ..itself };
     let subject_type = itself.object.object_type.clone();
     let subject_relation = itself.relation.clone();
     let of_itself = SubjectQuestion { subject_type, subject_relation, ..of_nothing };
-    assert_eq!(world.fga().list_users(world.call, terms(), of_itself).await.unwrap().value, [itself]);
-    let mut users = world.fga().list_users(world.call, terms(), question).await.unwrap().value;
+    assert_eq!(world.fga().list_users(world.call, options(), of_itself).await.unwrap().value, [itself]);
+    let mut users = world.fga().list_users(world.call, options(), question).await.unwrap().value;
     users.sort();
     assert_eq!(users.iter().map(ToString::to_string).collect::<Vec<_>>(), ["user:anne", "user:bob"]);
     let object = key("doc:3#viewer@user:a").resource;
     let relation = RelationName::kept("viewer").unwrap();
-    let tree = world.fga().expand(world.call, terms(), object, relation).await.unwrap().value;
+    let tree = world.fga().expand(world.call, options(), object, relation).await.unwrap().value;
     let TreeBody::Union(parts) = &tree.body else { panic!("{tree:?}") };
     let TreeBody::Users(users) = &parts[0].body else { panic!("{tree:?}") };
     assert_eq!(users.iter().map(ToString::to_string).collect::<Vec<_>>(), ["group:a#member", "user:bob"]);

@@ -1,7 +1,7 @@
-//! Writes: judged by a model here, and by the stored relationships where the log is applied.
+//! Writes: validated by a model here, and by the stored relationships where the log is applied.
 //!
-//! A named model never changes, so a judgement by it stays valid. If the latest model is used, apply refuses the write
-//! when a later one came in between; then the write is judged again.
+//! A named model never changes, so a write that it accepts stays valid. If the latest model is used, apply refuses the write
+//! when a later one came in between; then the write is validated again.
 
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
@@ -21,13 +21,13 @@ use crate::{Call, WriteReceipt};
 
 /// Limit of written and deleted relationships together.
 const TUPLES: usize = 100;
-/// How often a write is judged at most, if later models keep coming in between.
+/// How often a write is validated at most, if later models keep coming in between.
 const ATTEMPTS: usize = 5;
 
 /// Changes to relationships, all or nothing. The deletions come first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Write {
-    /// The model that must accept the written relationships; `None` for the latest. Deletions are not judged.
+    /// The model that must accept the written relationships; `None` for the latest. Deletions are not validated.
     pub model: Option<ModelUlid>,
     /// The relationships to delete.
     pub deletes: Vec<TupleKey>,
@@ -45,7 +45,7 @@ pub struct Write {
 }
 
 impl OpenfgaService {
-    /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that judged
+    /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that validated
     /// them, unless the write took effect before.
     pub fn write(
         &self,
@@ -61,9 +61,9 @@ impl OpenfgaService {
                 times.filter(|_| self.backend.views().is_ok_and(|views| views.level() >= FeatureLevel::WRITE_TIMES));
             let mut requirement = Requirement::MinimizeLatency;
             for _ in 0..ATTEMPTS {
-                let judged = self.judge(call, requirement, &write).await;
-                let (judgement, model, problem) = match judged {
-                    Ok((model, latest)) => (Precheck::InOrder(latest), Some(model), None),
+                let validated = self.validate(call, requirement, &write).await;
+                let (precheck, model, problem) = match validated {
+                    Ok((model, latest)) => (Precheck::Valid(latest), Some(model), None),
                     // It may repeat a write that was valid.
                     Err(problem) => {
                         let refused = Error::new(ErrorCode::InvalidArgument, problem.to_string());
@@ -86,15 +86,16 @@ impl OpenfgaService {
                         None => OpenfgaChange::WriteTuples(write),
                     }
                 };
-                let settled = match (self.backend.settle(call, request.as_ref(), judgement, change).await, problem) {
-                    (Ok(settled), _) => settled,
-                    (Err(_), Some(problem)) => return Err(problem),
-                    (Err(error), None) => return Err(error.into()),
-                };
-                match settled.outcome {
+                let result =
+                    match (self.backend.propose_or_replay(call, request.as_ref(), precheck, change).await, problem) {
+                        (Ok(result), _) => result,
+                        (Err(_), Some(problem)) => return Err(problem),
+                        (Err(error), None) => return Err(error.into()),
+                    };
+                match result.outcome {
                     Ok(()) => {
-                        let written = self.backend.written(call.store, settled.revision, settled.repeated)?;
-                        return Ok((written, model.filter(|_| !settled.repeated)));
+                        let written = self.backend.receipt(call.store, result.revision, result.repeated)?;
+                        return Ok((written, model.filter(|_| !result.repeated)));
                     }
                     Err(OpenfgaRefusal::Outdated { current }) => {
                         requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
@@ -107,28 +108,29 @@ impl OpenfgaService {
         })
     }
 
-    /// The model that judges, and the revision of the latest one if the judgement depends on that. Faults are reported in
+    /// The model that validates, and the revision of the latest one if the result depends on that. Faults are reported in
     /// OpenFGA's order.
-    async fn judge(
+    async fn validate(
         &self,
         call: Call,
         requirement: Requirement,
         write: &Write,
     ) -> Result<(ModelUlid, Option<Revision>), OpenfgaError> {
-        let settled = self.settle_at(call, requirement, write.model).await?;
+        let model_context = self.model_context_at(call, requirement, write.model).await?;
         if write.deletes.is_empty() && write.writes.is_empty() {
             return Err(OpenfgaError::NothingToWrite);
         }
-        let judge = |schema| write.writes.iter().try_for_each(|tuple| validation::written(schema, tuple));
-        let judged = match (judge(settled.ready.schema()), write.model) {
+        let validate = |schema| write.writes.iter().try_for_each(|tuple| validation::written(schema, tuple));
+        let validated = match (validate(model_context.ready.schema()), write.model) {
             // This node may lag, and another model may be the latest: only the latest refuses for good.
             (Err(_), None) if requirement != Requirement::FullyConsistent => {
-                let settled = self.settle_at(call, Requirement::FullyConsistent, None).await?;
-                judge(settled.ready.schema()).map(|()| (settled.model, settled.judged_by()))
+                let model_context = self.model_context_at(call, Requirement::FullyConsistent, None).await?;
+                validate(model_context.ready.schema())
+                    .map(|()| (model_context.model, model_context.validation_revision()))
             }
-            (judged, _) => judged.map(|()| (settled.model, settled.judged_by())),
+            (validated, _) => validated.map(|()| (model_context.model, model_context.validation_revision())),
         };
-        let (model, at) = judged?;
+        let (model, at) = validated?;
         check_size(write)?;
         Ok((model, Some(at).filter(|_| write.model.is_none() && !write.writes.is_empty())))
     }
@@ -137,7 +139,7 @@ impl OpenfgaService {
 /// Brings a condition's context into one form, since its text is compared with the stored one.
 fn in_one_form(tuple: &mut Tuple) {
     let caveat = tuple.qualifiers.caveat.as_mut().filter(|caveat| !caveat.context_json.is_empty());
-    // An invalid context is refused when the write is judged.
+    // An invalid context is refused when the write is validated.
     if let Some(caveat) = caveat
         && let Ok(context) = CaveatContext::from_json_text(&caveat.context_json)
     {
@@ -178,12 +180,12 @@ fn refused(refusal: &OpenfgaRefusal) -> OpenfgaError {
 /// The content of a write, in the form that digests use.
 struct WriteContent {
     updates: Vec<TupleUpdate>,
-    terms: String,
+    options: String,
 }
 
 impl WriteContent {
     fn write(&self) -> RepeatableWrite<'_> {
-        RepeatableWrite::Tuples { updates: &self.updates, preconditions: &[], metadata_json: &self.terms }
+        RepeatableWrite::Tuples { updates: &self.updates, preconditions: &[], metadata_json: &self.options }
     }
 }
 
@@ -192,9 +194,9 @@ fn asked(write: &Write) -> WriteContent {
     let writes = write.writes.iter().cloned().map(|it| (UpdateKind::Create, it));
     let updates = deletes.chain(writes).map(|(kind, tuple)| TupleUpdate { kind, tuple }).collect();
     let model = write.model.map(|model| model.to_string()).unwrap_or_default();
-    let mut terms = format!("openfga {model} {} {}", write.ignore_missing, write.ignore_existing);
+    let mut options = format!("openfga {model} {} {}", write.ignore_missing, write.ignore_existing);
     for time in &write.times {
-        terms.push_str(&time.map_or_else(|| " -".to_owned(), |TimestampMs(millis)| format!(" {millis}")));
+        options.push_str(&time.map_or_else(|| " -".to_owned(), |TimestampMs(millis)| format!(" {millis}")));
     }
-    WriteContent { updates, terms }
+    WriteContent { updates, options }
 }

@@ -15,7 +15,7 @@ use quorate_storage::store::ReadView;
 /// Examples that are kept for each guard.
 const EXAMPLES: usize = 3;
 /// Relationships between two checks of the time.
-const BETWEEN_GLANCES: usize = 1024;
+const ROWS_PER_TIME_CHECK: usize = 1024;
 
 /// The limits of a search.
 #[derive(Debug, Clone, Copy)]
@@ -108,7 +108,7 @@ impl Search<'_> {
     fn walk(&mut self, all: &TupleFilter, guards: &FilterIndex<'_>) -> Result<(), Error> {
         let view = self.view;
         view.tuples().scan(all, None, &mut |row| {
-            let late = self.rows.is_multiple_of(BETWEEN_GLANCES) && monotonic() >= self.until;
+            let late = self.rows.is_multiple_of(ROWS_PER_TIME_CHECK) && monotonic() >= self.until;
             if self.found.incomplete || self.rows == 0 || late {
                 self.found.incomplete = true;
                 return ControlFlow::Break(());

@@ -1,4 +1,4 @@
-//! A preview of a schema change: judged like a write, on a view, without writing.
+//! A preview of a schema change: validated like a write, on a view, without writing.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
@@ -58,7 +58,7 @@ impl SchemaService {
                     // More is refused in a new model than in a stored one.
                     to_stored(text)?;
                 }
-                let current = read_context.in_force()?;
+                let current = read_context.active_schema()?;
                 let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
                 let ReadContext { view, zookie, now, .. } = read_context;
                 let old = current.schema();

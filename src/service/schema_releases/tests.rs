@@ -132,7 +132,7 @@ async fn a_rollout_divides_checks_and_lists_and_is_taken_back_by_one_entry() {
         let answer = answer.expect("answers");
         assert_eq!(answer.decision == quorate_core::model::Decision::Allowed, !has(user), "{user}");
         let shown = answer.explained.expect("asked for").schema;
-        assert_eq!(*shown == *strict(), has(user), "{user}: the schema that judged");
+        assert_eq!(*shown == *strict(), has(user), "{user}: the schema that decided");
     }
     assert!(users.iter().any(|user| has(user)) && users.iter().any(|user| !has(user)));
 
@@ -175,7 +175,7 @@ async fn writes_during_a_rollout_are_good_under_both() {
     let updates = vec![update(UpdateKind::Delete, "document:a#viewer@user:*")];
     services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
 
-    // A write that was judged before the rollout began, but is applied after it, is judged again.
+    // A write that was validated before the rollout began, but is applied after it, is validated again.
     let change = ReleaseChange::StartRollout(StartRollout {
         version,
         by: RolloutBy::Resource,

@@ -75,14 +75,14 @@ fn compare(
 ) -> Result<(Vec<(usize, Difference)>, usize), Error> {
     let part = EvaluationContext(read_context);
     let budget = Budget::on_behalf_of(cancel_token.clone());
-    let current = part.ready(SchemaChoice::InForce)?;
+    let current = part.ready(SchemaChoice::Active)?;
     let other = &other.beside(&current);
     let answered = decide(&part, &current, items, &budget)?;
     let tried = decide(&part, other, items, &budget)?;
     let mut differences = Vec::new();
     let mut unanswered = 0;
     for (at, (item, (answer, tried))) in items.iter().zip(answered.into_iter().zip(tried)).enumerate() {
-        let Some(would) = DecisionChange::of(answer.as_ref(), tried.as_ref()) else {
+        let Some(would) = DecisionChange::between(answer.as_ref(), tried.as_ref()) else {
             unanswered += usize::from(answer.is_err());
             continue;
         };

@@ -10,7 +10,7 @@ use crate::schema_cache::ReadySchema;
 use crate::{Explained, ItemAnswer};
 
 /// Limit for one explanation among many. A larger one is cut, and marked as such.
-const ROOM: ExplanationLimits = ExplanationLimits { nodes: 200, bytes: 16 << 10 };
+const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 200, bytes: 16 << 10 };
 
 /// What another schema would do with a check, if that differs from the current answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,7 +28,7 @@ pub enum DecisionChange {
 impl DecisionChange {
     /// `None` if a client would see no difference. Neither the values that conditional answers lack are compared, nor
     /// the errors.
-    pub(super) fn of(answered: Result<&Decision, &Error>, tried: Result<&Decision, &Error>) -> Option<Self> {
+    pub(super) fn between(answered: Result<&Decision, &Error>, tried: Result<&Decision, &Error>) -> Option<Self> {
         use Decision::{Allowed, Conditional, Denied};
         match (answered, tried) {
             (Ok(Allowed), Ok(Allowed))
@@ -79,8 +79,9 @@ impl Difference {
         budget: &Budget,
     ) -> Self {
         let part = EvaluationContext(read_context.clone());
-        let answered = part.ready(part.version(&item)).and_then(|ready| part.explained(&ready, &item, ROOM, budget));
-        let tried = part.explained(other, &item, ROOM, budget);
+        let answered =
+            part.ready(part.version(&item)).and_then(|ready| part.explained(&ready, &item, EXPLANATION_LIMITS, budget));
+        let tried = part.explained(other, &item, EXPLANATION_LIMITS, budget);
         Self { would, item, answered: slim(answered), tried: slim(tried), zookie: read_context.zookie }
     }
 }

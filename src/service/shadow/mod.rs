@@ -26,7 +26,7 @@ pub use stats::DifferenceCount;
 use stats::ShadowStats;
 use worker::{ShadowJob, ShadowWorker};
 
-use crate::backend::{Backend, ReadContext, settled};
+use crate::backend::{Backend, ReadContext, proposal_result};
 use crate::schema_cache::ReadySchema;
 use crate::schema_text::{read_written, unreadable_at};
 use crate::{Call, ItemAnswer, SchemaVersionId, VersionService};
@@ -116,10 +116,10 @@ impl ShadowService {
             let trial =
                 ShadowDefinition { name: name.clone(), language: call.language, text: ready.text.to_string(), share };
             let set = SetShadow { store: call.store, trial: Some(trial) };
-            let set = settled::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
+            let set = proposal_result::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
             match set.outcome {
                 Ok(()) => {
-                    self.backend.written(call.store, set.revision, set.repeated)?;
+                    self.backend.receipt(call.store, set.revision, set.repeated)?;
                     Ok(ShadowSchema { name, share, since: set.revision })
                 }
                 Err(ShadowRefusal::TooMany { limit }) => {
@@ -138,8 +138,8 @@ impl ShadowService {
             let running = self.running_shadow(call).await?;
             if running.is_some() {
                 let set = SetShadow { store: call.store, trial: None };
-                let set = settled::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
-                self.backend.written(call.store, set.revision, set.repeated)?;
+                let set = proposal_result::<SetShadow>(self.backend.propose(call, set.into()).await?)?;
+                self.backend.receipt(call.store, set.revision, set.repeated)?;
             }
             Ok(running)
         })
@@ -197,22 +197,22 @@ impl ShadowService {
     }
 
     /// Picks a check that is about to be answered, if it is to be tried. Without a shadow, costs one read of memory.
-    pub(super) fn pick(&self, read_context: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
+    pub(super) fn sample(&self, read_context: &ReadContext, item: &CheckItem) -> Option<SampledCheck> {
         let views = self.backend.views().ok()?;
         let shadow = views.shadow(read_context.store)?;
         let stats = self.worker.stats(read_context.store, &shadow, views);
-        stats.takes_next().then(|| SampledCheck { stats, read_context: read_context.clone(), item: item.clone() })
+        stats.samples_next().then(|| SampledCheck { stats, read_context: read_context.clone(), item: item.clone() })
     }
 
     /// Tries a picked check, now that it is answered.
-    pub(super) fn try_picked(&self, picked: Option<SampledCheck>, answer: &Decision) {
-        if let Some(SampledCheck { stats, read_context, item }) = picked {
-            self.try_beside(ShadowJob { stats, read_context, answered: vec![(item, answer.clone())] });
+    pub(super) fn submit_sample(&self, sample: Option<SampledCheck>, answer: &Decision) {
+        if let Some(SampledCheck { stats, read_context, item }) = sample {
+            self.submit(ShadowJob { stats, read_context, answered: vec![(item, answer.clone())] });
         }
     }
 
     /// Tries a part of many checks that were answered together.
-    pub(super) fn try_some(
+    pub(super) fn sample_bulk(
         &self,
         read_context: &ReadContext,
         items: &[CheckItem],
@@ -223,19 +223,19 @@ impl ShadowService {
         let stats = self.worker.stats(read_context.store, &shadow, views);
         let answered = items.iter().zip(answers);
         let answered = answered.filter_map(|(item, answer)| Some((item, &answer.as_ref().ok()?.decision)));
-        let picked = answered.filter(|_| stats.takes_next());
-        let answered: Vec<_> = picked.map(|(item, decision)| (item.clone(), decision.clone())).collect();
+        let sample = answered.filter(|_| stats.samples_next());
+        let answered: Vec<_> = sample.map(|(item, decision)| (item.clone(), decision.clone())).collect();
         if !answered.is_empty() {
-            self.try_beside(ShadowJob { stats, read_context: read_context.clone(), answered });
+            self.submit(ShadowJob { stats, read_context: read_context.clone(), answered });
         }
     }
 
-    fn try_beside(&self, parcel: ShadowJob) {
+    fn submit(&self, job: ShadowJob) {
         // If the network threads are late, the node has too much to do already.
         if self.backend.pool.has_time() {
-            self.worker.take(parcel);
+            self.worker.enqueue(job);
         } else {
-            parcel.drop_all();
+            job.drop_all();
         }
     }
 }

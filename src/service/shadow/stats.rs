@@ -85,7 +85,7 @@ impl ShadowStats {
 
     /// Whether the next check belongs to the part that is tried. Multiples of the golden ratio are spread evenly, and
     /// so are every second or third of them: a pattern in the order of the checks hides none of them.
-    pub(super) fn takes_next(&self) -> bool {
+    pub(super) fn samples_next(&self) -> bool {
         const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
         const HUNDREDTHS: u128 = 10_000;
         let point = self.seen.fetch_add(1, Ordering::Relaxed).wrapping_mul(GOLDEN);
@@ -94,14 +94,14 @@ impl ShadowStats {
     }
 
     /// Counts checks that there was no time for.
-    pub(super) fn drop_some(&self, checks: usize) {
+    pub(super) fn count_dropped(&self, checks: usize) {
         self.dropped.fetch_add(checks as u64, Ordering::Relaxed);
         METRICS.shadow_checks.get_or_create(&ShadowLabels { outcome: "dropped" }).inc_by(checks as u64);
     }
 
     /// The schema that is tried, for relationships as the active one allows them.
     pub(super) fn ready(&self, read_context: &ReadContext) -> Result<Arc<ReadySchema>, Error> {
-        let current = read_context.in_force()?;
+        let current = read_context.active_schema()?;
         let mut ready = self.ready.lock();
         if let Some((beside, ready)) = &*ready
             && *beside == current.revision

@@ -173,7 +173,7 @@ fn a_part_is_taken_evenly_whatever_pattern_checks_come_in() {
     };
     for (share, expected) in [("100%", 20_000), ("5%", 1_000), ("0.5%", 100)] {
         let stats = of(share);
-        let taken: Vec<usize> = (0..20_000).filter(|_| stats.takes_next()).collect();
+        let taken: Vec<usize> = (0..20_000).filter(|_| stats.samples_next()).collect();
         assert!(taken.len().abs_diff(expected) <= 3, "{share}: {}", taken.len());
         // Every twentieth check is of another kind, and its part is the same.
         let of_a_kind = taken.iter().filter(|at| *at % 20 == 7).count();
@@ -186,7 +186,8 @@ fn only_what_a_client_would_notice_differs() {
     use Decision::{Allowed, Denied};
     let open = |name: &str| Decision::Conditional { missing: vec![name.to_owned()] };
     let error = || Error::new(ErrorCode::UnknownRelation, "no such");
-    let would = |a: Result<Decision, Error>, b: Result<Decision, Error>| DecisionChange::of(a.as_ref(), b.as_ref());
+    let would =
+        |a: Result<Decision, Error>, b: Result<Decision, Error>| DecisionChange::between(a.as_ref(), b.as_ref());
     for (answered, tried, expected) in [
         (Ok(Allowed), Ok(Allowed), None),
         (Ok(open("a")), Ok(open("b")), None),

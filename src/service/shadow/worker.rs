@@ -31,18 +31,18 @@ use crate::schema_cache::ReadySchema;
 /// Limit of waiting checks: as many as one request can bring.
 const WAITING: usize = limits::CHECKS_PER_BULK;
 /// How long the thread works before it rests, and by what factor the rest is longer.
-const SPELL: Duration = Duration::from_micros(250);
-const REST: u32 = 3;
-/// If the thread wakes this much too late, others have waited for a processor; then it leaves it to them for `ALONE`.
+const WORK_SLICE: Duration = Duration::from_micros(250);
+const REST_FACTOR: u32 = 3;
+/// If the thread wakes this much too late, others have waited for a processor; then it leaves it to them for `BACKOFF`.
 const LATE: Duration = Duration::from_millis(2);
-const ALONE: Duration = Duration::from_millis(20);
+const BACKOFF: Duration = Duration::from_millis(20);
 /// Interval of looking into the queue: while there is much to do, and when there was nothing for some time.
 const SOON: Duration = Duration::from_millis(5);
 const LATER: Duration = Duration::from_millis(100);
 /// After this long without checks, the thread releases the schemas.
 const IDLE: Duration = Duration::from_secs(10);
 /// Time limit for one check.
-const PATIENCE: Duration = Duration::from_millis(100);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Checks of one request with their answers, and what is needed to try them.
 pub(super) struct ShadowJob {
@@ -54,7 +54,7 @@ pub(super) struct ShadowJob {
 impl ShadowJob {
     /// Drops all checks, and counts them.
     pub(super) fn drop_all(self) {
-        self.stats.drop_some(self.answered.len());
+        self.stats.count_dropped(self.answered.len());
     }
 }
 
@@ -105,17 +105,17 @@ impl ShadowWorker {
     }
 
     /// Queues checks, or drops them: the caller never waits.
-    pub(super) fn take(&self, parcel: ShadowJob) {
-        let count = parcel.answered.len();
+    pub(super) fn enqueue(&self, job: ShadowJob) {
+        let count = job.answered.len();
         if self.load.waiting.fetch_add(count, Ordering::Relaxed) + count > WAITING {
             self.load.waiting.fetch_sub(count, Ordering::Relaxed);
-            return parcel.drop_all();
+            return job.drop_all();
         }
-        if let Err(mpsc::TrySendError::Full(parcel) | mpsc::TrySendError::Disconnected(parcel)) =
-            self.queue.get_or_init(|| self.begin()).try_send(parcel)
+        if let Err(mpsc::TrySendError::Full(job) | mpsc::TrySendError::Disconnected(job)) =
+            self.queue.get_or_init(|| self.begin()).try_send(job)
         {
             self.load.waiting.fetch_sub(count, Ordering::Relaxed);
-            parcel.drop_all();
+            job.drop_all();
         }
     }
 
@@ -145,9 +145,9 @@ fn process_queue(queue: &Receiver<ShadowJob>, load: &Load, all_stats: &StatsOfSt
     let mut effort = WorkBudget::default();
     while !load.is_over.load(Ordering::Relaxed) {
         match queue.try_recv() {
-            Ok(parcel) => {
-                let count = parcel.answered.len();
-                if catch_unwind(AssertUnwindSafe(|| try_all(parcel, load, &mut effort))).is_err() {
+            Ok(job) => {
+                let count = job.answered.len();
+                if catch_unwind(AssertUnwindSafe(|| try_all(job, load, &mut effort))).is_err() {
                     log_warn!("a check could not be tried with another schema: its evaluation ended without an answer");
                 }
                 load.waiting.fetch_sub(count, Ordering::Relaxed);
@@ -172,14 +172,14 @@ struct WorkBudget(Duration);
 impl WorkBudget {
     fn add(&mut self, worked: Duration) {
         self.0 += worked;
-        if self.0 < SPELL {
+        if self.0 < WORK_SLICE {
             return;
         }
         let begun = Instant::now();
-        let rest = self.0 * REST;
+        let rest = self.0 * REST_FACTOR;
         thread::sleep(rest);
         if begun.elapsed() > rest + LATE {
-            thread::sleep(ALONE);
+            thread::sleep(BACKOFF);
         }
         self.0 = Duration::ZERO;
     }
@@ -188,7 +188,7 @@ impl WorkBudget {
 fn try_all(ShadowJob { stats, read_context, answered }: ShadowJob, load: &Load, effort: &mut WorkBudget) {
     let Ok(other) = stats.ready(&read_context) else {
         // Unexpected: the schema was valid when the shadow was started.
-        return stats.drop_some(answered.len());
+        return stats.count_dropped(answered.len());
     };
     let part = EvaluationContext(read_context);
     for (item, answer) in answered {
@@ -202,12 +202,12 @@ fn try_all(ShadowJob { stats, read_context, answered }: ShadowJob, load: &Load, 
 }
 
 fn try_one(stats: &ShadowStats, part: &EvaluationContext, other: &ReadySchema, item: CheckItem, answer: &Decision) {
-    let budget = || Budget::on_behalf_of(CancelToken::until(Instant::now() + PATIENCE));
+    let budget = || Budget::on_behalf_of(CancelToken::until(Instant::now() + CHECK_TIMEOUT));
     let tried = part.decided(other, &item, StorageTier::Disk, &budget());
-    if tried.as_ref().is_err_and(is_of_the_moment) {
-        return stats.drop_some(1);
+    if tried.as_ref().is_err_and(is_transient) {
+        return stats.count_dropped(1);
     }
-    let would = DecisionChange::of(Ok(answer), tried.as_ref());
+    let would = DecisionChange::between(Ok(answer), tried.as_ref());
     if stats.note(&item, would)
         && let Some(would) = would
     {
@@ -216,6 +216,6 @@ fn try_one(stats: &ShadowStats, part: &EvaluationContext, other: &ReadySchema, i
 }
 
 /// Whether an error is temporary, and says nothing about the schema.
-fn is_of_the_moment(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(error.code, ErrorCode::DeadlineExceeded | ErrorCode::Unavailable | ErrorCode::RevisionExpired)
 }

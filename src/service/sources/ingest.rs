@@ -1,4 +1,4 @@
-//! Rows of a source: judged by the schema here, and by their stored state where the log is applied.
+//! Rows of a source: validated by the schema here, and by their stored state where the log is applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use quorate_runtime::telemetry::METRICS;
 use super::row_log::EntryRows;
 use super::{RowChange, RowUpdate, SourceCounts, SourceLeaseToken, SourceService, not_owned, unexpected, unknown};
 use crate::Call;
-use crate::backend::{ReadContext, settled};
+use crate::backend::{ReadContext, proposal_result};
 use crate::schema_cache::ReadySchema;
 
-/// How often rows are judged at most, if the schema keeps changing meanwhile.
+/// How often rows are validated at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
 
 /// The result of sending rows.
@@ -54,7 +54,7 @@ impl SourceService {
     pub fn ingest(&self, call: Call, ingest: Ingest) -> BoxFuture<'_, Result<IngestResult, Error>> {
         Box::pin(async move {
             let sent = ingest.changes.len() as u64;
-            let ingested = self.take_rows(call, ingest).await?;
+            let ingested = self.store_rows(call, ingest).await?;
             METRICS.sources.count(match &ingested {
                 IngestResult::Stored { repeated: false, outdated, .. } => {
                     METRICS.sources.rows.inc_by(sent - outdated);
@@ -72,15 +72,15 @@ impl SourceService {
     }
 
     /// Does the same as `ingest`, without counting it in the metrics.
-    pub(super) async fn take_rows(&self, call: Call, mut ingest: Ingest) -> Result<IngestResult, Error> {
+    pub(super) async fn store_rows(&self, call: Call, mut ingest: Ingest) -> Result<IngestResult, Error> {
         self.require_sources(call).await?;
         check_shape(&mut ingest)?;
-        let mut rows = EntryRows::of_ingest(&ingest);
+        let mut rows = EntryRows::from_ingest(&ingest);
         self.read_rows_before(call, &ingest.source, rows.as_mut()).await;
         let mut requirement = Requirement::MinimizeLatency;
         for _ in 0..ATTEMPTS {
-            (ingest.changes, ingest.schema_revision) = self.judge_rows(call, requirement, ingest.changes).await?;
-            let done = settled::<Ingest>(self.backend.propose(call, ingest.clone().into()).await?)?;
+            (ingest.changes, ingest.schema_revision) = self.validate_rows(call, requirement, ingest.changes).await?;
+            let done = proposal_result::<Ingest>(self.backend.propose(call, ingest.clone().into()).await?)?;
             match &done.outcome {
                 Err(ChangeRefusal::SchemaChanged { current }) => {
                     requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
@@ -103,7 +103,7 @@ impl SourceService {
     }
 
     /// Marks the rows that the schema does not accept, and returns the revision by which apply knows that schema.
-    async fn judge_rows(
+    async fn validate_rows(
         &self,
         call: Call,
         requirement: Requirement,
@@ -114,15 +114,15 @@ impl SourceService {
             return Ok((changes, None));
         }
         let read_context = self.backend.read_context(call, requirement).await?;
-        let judge = move || {
-            let judges = ActiveSchemas::of(&read_context)?;
-            let judged = |mut change: RowChange| {
-                change.state = judges.judge(change.state);
+        let validate = move || {
+            let schemas = ActiveSchemas::from_read_context(&read_context)?;
+            let validated = |mut change: RowChange| {
+                change.state = schemas.validate(change.state);
                 change
             };
-            Ok((changes.into_iter().map(judged).collect(), judges.revision))
+            Ok((changes.into_iter().map(validated).collect(), schemas.revision))
         };
-        self.backend.pool.run(call.deadline, judge).await
+        self.backend.pool.run(call.deadline, validate).await
     }
 
     async fn stored(
@@ -132,14 +132,14 @@ impl SourceService {
         done: &ProposalResult<Ingest>,
         report: &SourceReport,
     ) -> Result<IngestResult, Error> {
-        let zookie = self.backend.written(call.store, done.revision, done.repeated)?.zookie;
-        let counts = self.tend(call, ingest, report).await.unwrap_or(report.counts);
+        let zookie = self.backend.receipt(call.store, done.revision, done.repeated)?.zookie;
+        let counts = self.maintain(call, ingest, report).await.unwrap_or(report.counts);
         Ok(IngestResult::Stored { zookie, repeated: false, outdated: report.outdated, counts })
     }
 
     /// Maintains a source whenever its connector sends something: applies rows that a schema accepts by now, and
     /// forgets old versions of deleted rows. What fails here is done the next time.
-    async fn tend(&self, call: Call, ingest: &Ingest, report: &SourceReport) -> Option<SourceCounts> {
+    async fn maintain(&self, call: Call, ingest: &Ingest, report: &SourceReport) -> Option<SourceCounts> {
         if report.counts.gone > 0 && ingest.settled_below > 0 {
             self.forget_deleted(call, &ingest.source).await.ok()?;
         }
@@ -157,7 +157,7 @@ impl SourceService {
             SourceRefusal::Elsewhere { position, stored_at } if *position == ingest.to => {
                 let at_least = Requirement::AtLeastAsFresh(*stored_at);
                 let counts = self.find_source(call, at_least, &ingest.source).await?.counts;
-                let zookie = self.backend.written(call.store, *stored_at, true)?.zookie;
+                let zookie = self.backend.receipt(call.store, *stored_at, true)?.zookie;
                 Ok(IngestResult::Stored { zookie, repeated: true, outdated: 0, counts })
             }
             SourceRefusal::Elsewhere { position, .. } => Ok(IngestResult::Elsewhere(position.clone())),
@@ -172,7 +172,7 @@ impl SourceService {
     }
 }
 
-/// The schemas that judge a write: the active one, and one that is being rolled out.
+/// The schemas that validate a write: the active one, and one that is being rolled out.
 pub(super) struct ActiveSchemas {
     schemas: Vec<Arc<ReadySchema>>,
     /// The revision by which apply knows them; `None` if there is no schema.
@@ -181,11 +181,11 @@ pub(super) struct ActiveSchemas {
 
 impl ActiveSchemas {
     /// The schemas of a state. Reads storage and may compile.
-    pub(super) fn of(read_context: &ReadContext) -> Result<Self, Error> {
-        let in_force = read_context.in_force()?;
-        let revision = read_context.judged_by(in_force.revision);
+    pub(super) fn from_read_context(read_context: &ReadContext) -> Result<Self, Error> {
+        let active = read_context.active_schema()?;
+        let revision = read_context.validation_revision(active.revision);
         let next = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
-        Ok(Self { schemas: std::iter::once(in_force).chain(next).collect(), revision })
+        Ok(Self { schemas: std::iter::once(active).chain(next).collect(), revision })
     }
 
     /// Why they do not accept these relationships, if they do not.
@@ -199,7 +199,7 @@ impl ActiveSchemas {
         self.schemas.iter().find_map(refuse).map(cut)
     }
 
-    fn judge(&self, state: RowUpdate) -> RowUpdate {
+    fn validate(&self, state: RowUpdate) -> RowUpdate {
         let tuples = match state {
             RowUpdate::Gives(tuples) | RowUpdate::Unaccepted { tuples, .. } => tuples,
             RowUpdate::Gone | RowUpdate::Waits { .. } | RowUpdate::Fails { .. } => return state,
@@ -226,9 +226,9 @@ fn check_shape(ingest: &mut Ingest) -> Result<(), Error> {
         return refuse(format!("`to` has {} bytes; the limit is {position}", ingest.to.len()));
     }
     let count = ingest.changes.len();
-    let most = limits::ROWS_PER_INGEST;
-    if count > most {
-        return refuse(format!("the request has {count} changes, but the limit is {most}; send them in parts"));
+    let max_allowed = limits::ROWS_PER_INGEST;
+    if count > max_allowed {
+        return refuse(format!("the request has {count} changes, but the limit is {max_allowed}; send them in parts"));
     }
     if count > 0 && ingest.from == ingest.to {
         return refuse("`to` is the same position as `from`; a request with changes needs another one".to_owned());
@@ -241,15 +241,18 @@ fn check_shape(ingest: &mut Ingest) -> Result<(), Error> {
         }
         if change.content.len() > limits::ROW_CONTENT_BYTES {
             let bytes = change.content.len();
-            let most = limits::ROW_CONTENT_BYTES;
-            return refuse(format!("the content of the row {} has {bytes} bytes; the limit is {most}", change.row));
+            let max_allowed = limits::ROW_CONTENT_BYTES;
+            return refuse(format!(
+                "the content of the row {} has {bytes} bytes; the limit is {max_allowed}",
+                change.row
+            ));
         }
         match &mut change.state {
             RowUpdate::Gives(tuples) | RowUpdate::Unaccepted { tuples, .. } => {
                 bytes += tuples.iter().map(Tuple::text_bytes).sum::<usize>();
                 if tuples.len() > limits::RELATIONSHIPS_PER_ROW {
-                    let most = limits::RELATIONSHIPS_PER_ROW;
-                    return refuse(format!("the row {} gives more than {most} relationships", change.row));
+                    let max_allowed = limits::RELATIONSHIPS_PER_ROW;
+                    return refuse(format!("the row {} gives more than {max_allowed} relationships", change.row));
                 }
                 if let Some(key) = once(tuples) {
                     let reason = cut(format!("it gives `{key}` twice, with different conditions"));
@@ -260,9 +263,11 @@ fn check_shape(ingest: &mut Ingest) -> Result<(), Error> {
             RowUpdate::Gone => {}
         }
     }
-    let most = limits::IMPORT_ENTRY_BYTES + limits::RELATIONSHIP_CONTEXT_BYTES;
-    if bytes > most && count > 1 {
-        return refuse(format!("the changes have about {bytes} bytes of relationships; send at most {most} at once"));
+    let max_allowed = limits::IMPORT_ENTRY_BYTES + limits::RELATIONSHIP_CONTEXT_BYTES;
+    if bytes > max_allowed && count > 1 {
+        return refuse(format!(
+            "the changes have about {bytes} bytes of relationships; send at most {max_allowed} at once"
+        ));
     }
     if let Some(progress) = &mut ingest.progress {
         progress.position.truncate(progress.position.floor_char_boundary(limits::SOURCE_HOLDER_BYTES));

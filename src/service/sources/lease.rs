@@ -66,7 +66,7 @@ pub enum OpenResult {
     HeldBy {
         /// Its name.
         holder: String,
-        /// When its hold ends, if it stays silent.
+        /// When its lease ends, if it stays silent.
         lapses_in: Duration,
     },
 }
@@ -85,9 +85,9 @@ impl SourceService {
     ) -> BoxFuture<'_, Result<SourceRegistration, Error>> {
         Box::pin(async move {
             self.require_sources(call).await?;
-            let most = limits::RELATIONS_PER_SOURCE;
-            if !(1..=most).contains(&relations.len()) {
-                return Err(invalid(format!("a source owns 1 to {most} relations, not {}", relations.len())));
+            let max_allowed = limits::RELATIONS_PER_SOURCE;
+            if !(1..=max_allowed).contains(&relations.len()) {
+                return Err(invalid(format!("a source owns 1 to {max_allowed} relations, not {}", relations.len())));
             }
             let (outcome, done) = self.change_source(call, &source, SourceChange::Register { relations }).await?;
             match outcome {
@@ -104,7 +104,7 @@ impl SourceService {
                 Err(SourceRefusal::TooMany { limit }) => {
                     let message =
                         format!("nothing was changed: the limit of {limit} sources is reached; remove one first");
-                    Err(Error::new(ErrorCode::ResourceExhausted, message))
+                    Err(Error::new(ErrorCode::ResourceExhausted, message).with_effect(Effect::None))
                 }
                 Err(SourceRefusal::Lost(_)) => Err(being_removed(&source)),
                 Err(refusal) => Err(unexpected(&source, &refusal)),
@@ -194,13 +194,13 @@ fn check(OpenRequest { holder, mapping, lineage, hold_ms, .. }: &OpenRequest) ->
         return Err(invalid(format!("lineage has {} bytes; the limit is {lineage_bytes}", lineage.len())));
     }
     if mapping.len() > limits::SOURCE_MAPPING_BYTES {
-        let most = limits::SOURCE_MAPPING_BYTES;
-        return Err(invalid(format!("mapping has {} bytes; send a digest of at most {most}", mapping.len())));
+        let max_allowed = limits::SOURCE_MAPPING_BYTES;
+        return Err(invalid(format!("mapping has {} bytes; send a digest of at most {max_allowed}", mapping.len())));
     }
     if *hold_ms != 0 && !LEASE_RANGE_MS.contains(hold_ms) {
-        let least = LEASE_RANGE_MS.start();
-        let most = LEASE_RANGE_MS.end();
-        return Err(invalid(format!("hold_ms is {hold_ms}; use {least} to {most}, or 0 for 30000")));
+        let min_allowed = LEASE_RANGE_MS.start();
+        let max_allowed = LEASE_RANGE_MS.end();
+        return Err(invalid(format!("hold_ms is {hold_ms}; use {min_allowed} to {max_allowed}, or 0 for 30000")));
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ pub use wait::WaitForSource;
 
 use self::row_log::EntryRows;
 use crate::Call;
-use crate::backend::{Backend, settled};
+use crate::backend::{Backend, proposal_result};
 
 /// A source in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,17 +104,17 @@ impl SourceService {
         self.backend.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
     }
 
-    /// Makes a change to a source that no schema judges.
+    /// Makes a change to a source that no schema validates.
     async fn change_source(
         &self,
         call: Call,
         source: &SourceName,
         change: SourceChange,
     ) -> Result<SourceChangeResult, Error> {
-        let mut rows = EntryRows::of_change(&change);
+        let mut rows = EntryRows::from_change(&change);
         self.read_rows_before(call, source, rows.as_mut()).await;
         let change = ChangeSource { store: call.store, source: source.clone(), change };
-        let done = settled::<ChangeSource>(self.backend.propose(call, change.into()).await?)?;
+        let done = proposal_result::<ChangeSource>(self.backend.propose(call, change.into()).await?)?;
         self.note_rows(call, source, rows.filter(|_| done.outcome.is_ok()), done.revision).await;
         let outcome = match done.outcome.clone() {
             Ok(report) => Ok(report),
@@ -130,7 +130,7 @@ impl SourceService {
 
     /// The first state that includes the change.
     fn changed(&self, store: StoreId, done: &ProposalResult<ChangeSource>) -> Result<Zookie, Error> {
-        Ok(self.backend.written(store, done.revision, done.repeated)?.zookie)
+        Ok(self.backend.receipt(store, done.revision, done.repeated)?.zookie)
     }
 
     /// The sources of the store, or one of them.

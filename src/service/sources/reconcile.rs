@@ -117,7 +117,7 @@ struct StrayCount {
 }
 
 impl SweepPosition {
-    fn of(cursor: &[u8]) -> Result<Self, Error> {
+    fn from_cursor(cursor: &[u8]) -> Result<Self, Error> {
         const MESSAGE: &str = "the cursor is not from this call; use the one from the last answer, or none";
         let damaged = || Error::new(ErrorCode::InvalidCursor, MESSAGE);
         match cursor {
@@ -147,9 +147,9 @@ impl SourceService {
     ) -> BoxFuture<'_, Result<Result<u64, SourceLeaseToken>, Error>> {
         Box::pin(async move {
             self.require_sources(call).await?;
-            let most = limits::SOURCE_POSITION_BYTES;
-            if position.len() > most {
-                let message = format!("position has {} bytes; the limit is {most}", position.len());
+            let max_allowed = limits::SOURCE_POSITION_BYTES;
+            if position.len() > max_allowed {
+                let message = format!("position has {} bytes; the limit is {max_allowed}", position.len());
                 return Err(Error::new(ErrorCode::InvalidArgument, message));
             }
             let begin = SourceChange::BeginReconcile { session, position };
@@ -179,7 +179,7 @@ impl SourceService {
     pub fn sweep(&self, call: Call, request: SweepRequest) -> BoxFuture<'_, Result<SweepAnswer, Error>> {
         Box::pin(async move {
             const DUE: &str = "no reconcile is under way: begin one, and send the rows of the source";
-            let mut next = SweepPosition::of(&request.cursor)?;
+            let mut next = SweepPosition::from_cursor(&request.cursor)?;
             let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
             let swept = |done, cursor| -> Result<SweepAnswer, Error> {
                 let zookie = self.backend.zookie(call.store, state.stored_at)?;
@@ -196,9 +196,9 @@ impl SourceService {
                         if let SweepPosition::Look(before) = next {
                             looked = before;
                         }
-                        let (now, is_all) = self.look_at_strays(call, &state, looked).await?;
+                        let (now, is_all) = self.count_strays(call, &state, looked).await?;
                         if !is_all {
-                            return match self.keep_source(call, &request, &state).await? {
+                            return match self.renew_lease(call, &request, &state).await? {
                                 Some(session) => Ok(SweepAnswer::Lost(session)),
                                 None => swept(false, SweepPosition::Look(now).cursor()),
                             };
@@ -212,12 +212,12 @@ impl SourceService {
                 }
                 Phase::Sweeping => {}
             }
-            self.sweep_on(call, request, &state, next).await
+            self.continue_sweep(call, request, &state, next).await
         })
     }
 
-    /// Renews the connector's hold while nothing is removed yet. Returns the session of another holder, if any.
-    async fn keep_source(
+    /// Renews the connector's lease while nothing is removed yet. Returns the session of another holder, if any.
+    async fn renew_lease(
         &self,
         call: Call,
         request: &SweepRequest,
@@ -235,7 +235,7 @@ impl SourceService {
             complete_to: 0,
             settled_below: 0,
         };
-        Ok(match self.take_rows(call, alive).await? {
+        Ok(match self.store_rows(call, alive).await? {
             IngestResult::Lost(session) => Some(session),
             // If the position is another one, the holder was heard just now.
             IngestResult::Stored { .. }
@@ -246,7 +246,7 @@ impl SourceService {
     }
 
     /// Removes the next part, wherever the sweep is.
-    async fn sweep_on(
+    async fn continue_sweep(
         &self,
         call: Call,
         SweepRequest { source, session, version, .. }: SweepRequest,
@@ -310,7 +310,7 @@ impl SourceService {
 
     /// Continues to count the relationships that were written before the source owned their relation. Returns whether
     /// all were counted.
-    async fn look_at_strays(
+    async fn count_strays(
         &self,
         call: Call,
         state: &SourceState,

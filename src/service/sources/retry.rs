@@ -30,7 +30,7 @@ pub struct RetryResult {
 struct RetryBatch {
     accepted: Vec<RowName>,
     failed: Vec<RowName>,
-    /// The schema that judged them.
+    /// The schema that validated them.
     revision: Option<Revision>,
     /// Whether all rows that wait for a schema were checked.
     all: bool,
@@ -51,7 +51,7 @@ impl SourceService {
                 table.as_ref().is_none_or(|table| row.table() == table)
                     && key.as_ref().is_none_or(|key| row.key() == key)
             };
-            let tried = self.look_at_unapplied(call, &state, within).await?;
+            let tried = self.scan_unapplied(call, &state, within).await?;
             let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
             let applied = tried.accepted.len() as u64;
             let handed_back = tried.failed.len() as u64;
@@ -71,21 +71,24 @@ impl SourceService {
         })
     }
 
-    /// Applies rows that waited for a schema, if the schema is another one than `judged_by`, which judged them last.
+    /// Applies rows that waited for a schema, if the schema is another one than `validated_under`, which validated them last.
     pub(super) async fn accept_rows(
         &self,
         call: Call,
         source: &SourceName,
-        judged_by: Option<Revision>,
+        validated_under: Option<Revision>,
     ) -> Result<Option<SourceCounts>, Error> {
         let read_context = self.backend.read_context(call, Requirement::MinimizeLatency).await?;
-        let current =
-            self.backend.pool.run(call.deadline, move || Ok(ActiveSchemas::of(&read_context)?.revision)).await?;
-        if current == judged_by {
+        let current = self
+            .backend
+            .pool
+            .run(call.deadline, move || Ok(ActiveSchemas::from_read_context(&read_context)?.revision))
+            .await?;
+        if current == validated_under {
             return Ok(None);
         }
         let state = self.find_source(call, Requirement::FullyConsistent, source).await?;
-        let tried = self.look_at_unapplied(call, &state, |_| true).await?;
+        let tried = self.scan_unapplied(call, &state, |_| true).await?;
         let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.judged_by) else {
             return Ok(None);
         };
@@ -99,7 +102,7 @@ impl SourceService {
         Ok(outcome.ok().map(|report| report.counts))
     }
 
-    async fn look_at_unapplied(
+    async fn scan_unapplied(
         &self,
         call: Call,
         state: &SourceState,
@@ -109,22 +112,22 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = state.number;
         let look = move || {
-            let judges = ActiveSchemas::of(&read_context)?;
-            let mut tried = RetryBatch { revision: judges.revision, all: true, ..RetryBatch::default() };
-            let ledger = views.ledger();
-            let most = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
+            let schemas = ActiveSchemas::from_read_context(&read_context)?;
+            let mut tried = RetryBatch { revision: schemas.revision, all: true, ..RetryBatch::default() };
+            let key_values = views.ledger();
+            let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
             let mut relationships = 0;
-            for name in quorate_raft::unapplied_rows((ledger, call.store, number), None, most)? {
+            for name in quorate_raft::unapplied_rows((key_values, call.store, number), None, max_allowed)? {
                 if !within(&name) {
                     tried.all = false;
                     continue;
                 }
-                let row = quorate_raft::find_row(ledger, call.store, number, &name)?;
+                let row = quorate_raft::find_row(key_values, call.store, number, &name)?;
                 match row.map(|Row { state, .. }| state) {
                     Some(RowState::Unaccepted { tuples, .. }) if relationships + tuples.len() > AT_ONCE => {
                         tried.all = false;
                     }
-                    Some(RowState::Unaccepted { tuples, .. }) if judges.refuse(&tuples).is_none() => {
+                    Some(RowState::Unaccepted { tuples, .. }) if schemas.refuse(&tuples).is_none() => {
                         relationships += tuples.len();
                         tried.accepted.push(name);
                     }

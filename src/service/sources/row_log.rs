@@ -28,7 +28,7 @@ pub(super) struct EntryRows {
 
 impl EntryRows {
     /// The rows of an ingest; `None` if the call is not recorded, or has no rows.
-    pub(super) fn of_ingest(ingest: &Ingest) -> Option<Self> {
+    pub(super) fn from_ingest(ingest: &Ingest) -> Option<Self> {
         recording_policy().filter(|_| !ingest.changes.is_empty())?;
         let mut rows = Self::default();
         for (place, change) in ingest.changes.iter().enumerate() {
@@ -41,7 +41,7 @@ impl EntryRows {
     }
 
     /// The rows of another change; `None` if the call is not recorded, or the change leaves relationships alone.
-    pub(super) fn of_change(change: &SourceChange) -> Option<Self> {
+    pub(super) fn from_change(change: &SourceChange) -> Option<Self> {
         recording_policy()?;
         let names = match change {
             SourceChange::Sweep(step) => &step.rows,

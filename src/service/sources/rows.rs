@@ -44,9 +44,9 @@ impl SourceService {
     pub fn read_source_rows(&self, call: Call, request: ReadRows) -> BoxFuture<'_, Result<RowPage, Error>> {
         Box::pin(async move {
             let count = request.named.len();
-            let most = limits::READ_LIMIT;
-            if count > most {
-                let message = format!("the request names {count} rows, but the limit is {most}; split it");
+            let max_allowed = limits::READ_LIMIT;
+            if count > max_allowed {
+                let message = format!("the request names {count} rows, but the limit is {max_allowed}; split it");
                 return Err(Error::new(ErrorCode::InvalidArgument, message));
             }
             let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
@@ -68,13 +68,13 @@ impl SourceService {
     }
 }
 
-/// The location of a source's rows: the ledger, the store, and the number of the source.
-type SourceLedger<'a> = (&'a dyn KeyValues, StoreId, u64);
+/// The location of a source's rows: the key-values, the store, and the number of the source.
+type RowLocation<'a> = (&'a dyn KeyValues, StoreId, u64);
 
-fn named((ledger, store, number): SourceLedger<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
+fn named((key_values, store, number): RowLocation<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
     let mut found = Vec::new();
     for name in names {
-        let row = quorate_raft::find_row(ledger, store, number, name)?.filter(|row| row.state.is_there());
+        let row = quorate_raft::find_row(key_values, store, number, name)?.filter(|row| row.state.is_there());
         found.extend(row.map(|row| (name.clone(), row)));
     }
     Ok(found)
@@ -87,7 +87,7 @@ fn begin(request: &ReadRows) -> Option<String> {
     after.or_else(|| request.table.as_ref().map(|table| format!("{table}\0")).filter(|_| !request.only_unapplied))
 }
 
-fn all(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+fn all(place: RowLocation<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let mut found = Vec::new();
     let mut more = false;
     quorate_raft::rows(place, begin(request).as_deref(), &mut |name, row| {
@@ -106,9 +106,9 @@ fn all(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row
     Ok((found, more))
 }
 
-fn unapplied(place: SourceLedger<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
-    let most = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
-    let mut names = quorate_raft::unapplied_rows(place, begin(request).as_deref(), most)?;
+fn unapplied(place: RowLocation<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+    let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
+    let mut names = quorate_raft::unapplied_rows(place, begin(request).as_deref(), max_allowed)?;
     names.retain(|name| request.table.as_ref().is_none_or(|table| name.table() == table));
     let more = names.len() > request.limit;
     names.truncate(request.limit);

@@ -1,6 +1,6 @@
 //! What a write must respect of attributes: one value, or a set of limited size.
 //!
-//! Apply knows no schema, so the node that judges a write marks the updates that replace a value.
+//! Apply knows no schema, so the node that validates a write marks the updates that replace a value.
 
 use std::ops::ControlFlow;
 
@@ -75,12 +75,12 @@ pub(super) fn check_sets(
         return Ok(Ok(()));
     }
     let tuples = view.tuples();
-    let most = limits::VALUES_PER_SET;
+    let max_values = limits::VALUES_PER_SET;
     for ((resource, relation), values) in &mut sets {
         tuples.subjects(resource, relation, &mut |row| {
             values.insert(row.subject_id.to_owned());
             // The request cannot delete more than it has updates.
-            if values.len() > most + updates.len() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if values.len() > max_values + updates.len() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     for key in updates.iter().filter(|update| update.kind == UpdateKind::Delete).map(|update| &update.tuple.key) {
@@ -88,15 +88,15 @@ pub(super) fn check_sets(
             values.remove(key.subject.object.object_id.as_str());
         }
     }
-    let full = written(schema, updates, true).find(|key| sets[&(&key.resource, &key.relation)].len() > most);
+    let full = written(schema, updates, true).find(|key| sets[&(&key.resource, &key.relation)].len() > max_values);
     Ok(full.map_or(Ok(()), |key| {
         let message = format!(
-            "`{}#{}` would have more than {most} values; delete some, or make it a relation to objects",
+            "`{}#{}` would have more than {max_values} values; delete some, or make it a relation to objects",
             key.resource, key.relation
         );
         Err(Error::new(ErrorCode::InvalidArgument, message)
             .with("relationship", key)
-            .with("maximum_values_allowed", most))
+            .with("maximum_values_allowed", max_values))
     }))
 }
 

@@ -16,7 +16,7 @@ use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::request_digest::{PagedRead, RepeatableWrite};
 use crate::{Call, WriteReceipt};
 
-/// How often a deletion is judged at most, if the matches of its filters keep changing meanwhile.
+/// How often a deletion is validated at most, if the matches of its filters keep changing meanwhile.
 const ATTEMPTS: usize = 5;
 
 /// A deletion of the tuples that match a filter.
@@ -86,7 +86,7 @@ impl TupleService {
         })
     }
 
-    /// Judges and proposes a deletion that begins after `after`.
+    /// Validates and proposes a deletion that begins after `after`.
     async fn propose_delete(
         &self,
         call: Call,
@@ -101,10 +101,10 @@ impl TupleService {
         let limit = if request.limit == 0 { limits::DELETES_PER_ENTRY } else { request.limit };
         let mut requirement = Requirement::MinimizeLatency;
         for _ in 0..ATTEMPTS {
-            let mut judged = self.judge_delete(call, request).await?;
+            let mut precheck = self.validate_delete(call, request).await?;
             let removal = FilterDeletion { filter: request.filter.clone(), after: after.clone(), limit, may_stop };
-            let found = match &judged {
-                Precheck::InOrder(()) => self.look(call, requirement, &request.preconditions, Some(removal)).await,
+            let found = match &precheck {
+                Precheck::Valid(()) => self.prescan(call, requirement, &request.preconditions, Some(removal)).await,
                 Precheck::Refused(_) => Ok(None),
             };
             let found = match found {
@@ -114,7 +114,7 @@ impl TupleService {
                         requirement = Requirement::FullyConsistent;
                         continue;
                     }
-                    judged = Precheck::Refused(error);
+                    precheck = Precheck::Refused(error);
                     None
                 }
                 found => found?,
@@ -137,9 +137,9 @@ impl TupleService {
                 Prescanned { change, found }
             };
             let ProposalResult { revision, repeated, outcome } =
-                self.backend.settle(call, keyed.as_ref(), judged, delete).await?;
+                self.backend.propose_or_replay(call, keyed.as_ref(), precheck, delete).await?;
             match outcome {
-                Ok(deleted) => return Ok((self.backend.written(call.store, revision, repeated)?, deleted)),
+                Ok(deleted) => return Ok((self.backend.receipt(call.store, revision, repeated)?, deleted)),
                 Err(DeleteRefusal::Outdated) => requirement = Requirement::FullyConsistent,
                 Err(DeleteRefusal::Owned { relation, source }) => return Err(validation::owned(&relation, &source)),
                 Err(DeleteRefusal::PreconditionFailed { position }) => {
@@ -157,7 +157,7 @@ impl TupleService {
 
     /// Refuses names that no schema defines: they are most likely misspelt. A deletion can do no harm under any schema,
     /// so the command carries no schema revision.
-    async fn judge_delete(&self, call: Call, request: &DeleteTuples) -> Result<Precheck<()>, Error> {
+    async fn validate_delete(&self, call: Call, request: &DeleteTuples) -> Result<Precheck<()>, Error> {
         let shared = Arc::new((request.filter.clone(), request.preconditions.clone()));
         let mut refused = Ok(());
         // This node may lag: only the latest schema refuses for good.
@@ -184,7 +184,7 @@ impl TupleService {
 
 /// A cursor is only valid for the same deletion.
 fn cursor_digest(call: Call, request: &DeleteTuples) -> Digest {
-    Digest::of(call.store, PagedRead::Deletion { filter: &request.filter, limit: request.limit })
+    Digest::new(call.store, PagedRead::Deletion { filter: &request.filter, limit: request.limit })
 }
 
 /// Checks everything that needs no state, in SpiceDB's order.

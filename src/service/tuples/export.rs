@@ -56,7 +56,8 @@ impl TupleService {
             if let Some(filter) = &request.filter {
                 validation::check_filter_shape(filter)?;
             }
-            let digest = Digest::of(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
+            let digest =
+                Digest::new(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
             let cursor = request.cursor.as_deref();
             let scope = request.filter.as_ref().map_or(AnswerTypes::Everything, scope);
             let (read_context, place) =
@@ -69,9 +70,9 @@ impl TupleService {
                 let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(last.key.clone())).encode();
                 ExportPage { tuples, cursor }
             };
-            let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_terms(call, pages::ADVICE));
+            let (sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
             let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
-            tokio::spawn(pager.run(outlet, Extent { after, page_tuples, limit: usize::MAX }, shape));
+            tokio::spawn(pager.run(sender, Extent { after, page_tuples, limit: usize::MAX }, shape));
             Ok(ExportStream { zookie, raised, pages })
         })
     }

@@ -10,7 +10,7 @@ use foldhash::HashSet;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
-use quorate_core::model::{Error, ErrorCode, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::clock::monotonic;
 use tokio::time::timeout;
 
@@ -19,17 +19,17 @@ use super::{TupleService, validation};
 use crate::Call;
 
 /// An import ends if its client sends nothing for this long.
-const STALLED_SENDER: Duration = Duration::from_secs(60);
+const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Tuples that wait to become one entry.
 #[derive(Default)]
-struct Portion {
+struct ImportBatch {
     updates: Vec<TupleUpdate>,
     keys: HashSet<TupleKey>,
     bytes: usize,
 }
 
-impl Portion {
+impl ImportBatch {
     /// Adds a tuple. One that the portion already has counts as existing, as it would with an entry in between.
     fn add(&mut self, tuple: Tuple) -> Result<(), Error> {
         if !self.keys.insert(tuple.key.clone()) {
@@ -64,9 +64,12 @@ impl TupleService {
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             const BUSY: &str = "nothing was imported: this node has too many imports in progress; try again later";
-            let _permit = self.imports.try_acquire().map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY))?;
+            let _permit = self
+                .imports
+                .try_acquire()
+                .map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
             let mut loaded = 0;
-            self.import_all(call, batches, &mut loaded).await.map_err(|error| partly(error, loaded))?;
+            self.import_all(call, batches, &mut loaded).await.map_err(|error| partial_import_error(error, loaded))?;
             Ok(loaded)
         })
     }
@@ -80,32 +83,32 @@ impl TupleService {
         const STALLED: &str = "no relationships arrived for too long; send them faster, or end the stream";
         const LATE: &str = "the deadline passed before the stream of relationships ended; send the rest with a longer \
                             deadline";
-        let mut portion = Portion::default();
+        let mut pending = ImportBatch::default();
         loop {
-            let patience = STALLED_SENDER.min(call.deadline.saturating_duration_since(monotonic()));
-            let batch = timeout(patience, batches.next());
+            let wait = SENDER_TIMEOUT.min(call.deadline.saturating_duration_since(monotonic()));
+            let batch = timeout(wait, batches.next());
             let late = |_| {
-                let message = if patience < STALLED_SENDER { LATE } else { STALLED };
+                let message = if wait < SENDER_TIMEOUT { LATE } else { STALLED };
                 Error::new(ErrorCode::DeadlineExceeded, message)
             };
             let Some(batch) = batch.await.map_err(late)? else { break };
             for tuple in batch? {
-                portion.add(tuple)?;
-                if portion.is_full() {
-                    self.create(call, std::mem::take(&mut portion), loaded).await?;
+                pending.add(tuple)?;
+                if pending.is_full() {
+                    self.create(call, std::mem::take(&mut pending), loaded).await?;
                 }
             }
         }
-        self.create(call, portion, loaded).await
+        self.create(call, pending, loaded).await
     }
 
-    async fn create(&self, call: Call, portion: Portion, loaded: &mut u64) -> Result<(), Error> {
-        let count = portion.updates.len() as u64;
+    async fn create(&self, call: Call, pending: ImportBatch, loaded: &mut u64) -> Result<(), Error> {
+        let count = pending.updates.len() as u64;
         if count == 0 {
             return Ok(());
         }
         let deadline = call.deadline.min(monotonic() + self.backend.limits.request_timeout);
-        let request = WriteTuples { updates: portion.updates, ..WriteTuples::default() };
+        let request = WriteTuples { updates: pending.updates, ..WriteTuples::default() };
         self.propose_write(Call { deadline, ..call }, request).await?;
         *loaded += count;
         Ok(())
@@ -113,7 +116,7 @@ impl TupleService {
 }
 
 /// The error of an import that has stored `loaded` tuples.
-fn partly(mut error: Error, loaded: u64) -> Error {
+fn partial_import_error(mut error: Error, loaded: u64) -> Error {
     let existing = error.details.iter().find(|(name, _)| *name == "relationship").map(|(_, key)| key.clone());
     if let (ErrorCode::AlreadyExists, Some(key)) = (error.code, existing) {
         // The advice for a write does not help: an import has no TOUCH.
@@ -121,7 +124,7 @@ fn partly(mut error: Error, loaded: u64) -> Error {
             "nothing was written: `{key}` already exists, or comes twice; an import only creates, so leave it out"
         );
     }
-    let go_on = match error.code {
+    let advice = match error.code {
         ErrorCode::OutcomeUnknown => "the next ones may have been imported too, so read before you continue",
         _ => "continue after them",
     };
@@ -129,7 +132,7 @@ fn partly(mut error: Error, loaded: u64) -> Error {
         // What is said of the refused entry is not true of the whole import.
         let claims = ["nothing was written: ", "nothing was changed: "];
         let why = claims.iter().find_map(|claim| error.message.strip_prefix(claim)).unwrap_or(&error.message);
-        error.message = format!("{why}; the first {loaded} relationships of the stream were imported: {go_on}");
+        error.message = format!("{why}; the first {loaded} relationships of the stream were imported: {advice}");
         error = error.with_effect(Effect::Partial);
     }
     error.with("relationships_loaded", loaded)

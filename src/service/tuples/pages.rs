@@ -66,13 +66,13 @@ impl Pager {
         shape: impl Fn(Vec<Tuple>) -> T,
     ) -> Result<(), StreamError> {
         while extent.limit > 0 {
-            let room = pages.room().await?;
+            let permit = pages.reserve().await?;
             let wanted = extent.limit.min(extent.page_tuples);
             let page = self.page(pages.step(self.page_timeout), extent.after.take(), wanted);
             let page = pages.while_read(page).await?;
             extent.limit -= page.tuples.len();
             if !page.tuples.is_empty() {
-                room.send(shape(page.tuples));
+                permit.send(shape(page.tuples));
             }
             extent.after = page.next;
             if extent.after.is_none() {
@@ -104,6 +104,6 @@ impl Pager {
             let next = if full { tuples.last().map(|last| last.key.clone()) } else { passed };
             Ok(Page { tuples, next })
         };
-        self.pool.go_on(deadline, read).await
+        self.pool.resume_evaluation(deadline, read).await
     }
 }

@@ -1,6 +1,9 @@
 //! A filter that fixes neither a resource nor a subject may have to read everything that is stored. Where the log is
 //! applied, everybody would wait for that. So its matches are searched for here, before a change is proposed. Those
 //! that are found quickly are left to apply, which finds them as quickly.
+//!
+//! Apply checks only a limited number of later writes, so a finished scan is moved to the newest revision before which no
+//! write matched its filters.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -62,7 +65,7 @@ impl TupleService {
     /// Searches for the matches of a change's wide filters, in a state as fresh as `requirement`; `None` if apply
     /// should search for all of them. Refuses a deletion of more than allowed, unless a precondition may refuse it
     /// first.
-    pub(super) async fn look(
+    pub(super) async fn prescan(
         &self,
         call: Call,
         requirement: Requirement,
@@ -81,7 +84,7 @@ impl TupleService {
         let until = call.deadline;
         let preconditions: Arc<[Precondition]> = preconditions.into();
         let changes = self.backend.changes()?;
-        let look = move || {
+        let prescan = move || {
             let search = Search { view: view.as_ref(), now, near_rows, until };
             let condition = |condition: &Precondition| {
                 if is_wide(&condition.filter) { search.condition(&condition.filter) } else { Ok(None) }
@@ -91,17 +94,17 @@ impl TupleService {
                 Err(error) if error.code == ErrorCode::TooManyDeletes && !preconditions.is_empty() => None,
                 removed => removed?,
             };
-            let judged = preconditions.iter().zip(&conditions).filter(|(_, found)| found.is_some());
+            let scanned = preconditions.iter().zip(&conditions).filter(|(_, found)| found.is_some());
             let taken = removal.iter().filter(|_| removed.is_some()).map(|removal| &removal.filter);
-            let filters: Vec<&TupleFilter> = judged.map(|(condition, _)| &condition.filter).chain(taken).collect();
+            let filters: Vec<&TupleFilter> = scanned.map(|(condition, _)| &condition.filter).chain(taken).collect();
             if filters.is_empty() {
                 return Ok(None);
             }
             let filters = FilterIndex::new(filters.into_iter().enumerate());
-            let at = moved_on(&*changes, call.store, view.revision(), &filters, until);
+            let at = advance_scan(&*changes, call.store, view.revision(), &filters, until);
             Ok(Some(PrescanResult { at, conditions, removed }))
         };
-        self.backend.pool.run(call.deadline, look).await
+        self.backend.pool.run(call.deadline, prescan).await
     }
 }
 
@@ -188,13 +191,13 @@ impl Search<'_> {
         let mut bytes = 0;
         let mut place = after.clone();
         let mut rows = self.near_rows;
-        let mut take = |key: TupleKey, has_expired: bool| {
-            let (count, room) = if has_expired {
+        let mut collect = |key: TupleKey, has_expired: bool| {
+            let (count, max_count) = if has_expired {
                 (&mut expired, DeleteTuples::EXPIRED_ALONG)
             } else {
                 (&mut living, limit + usize::from(!may_stop))
             };
-            if *count < room {
+            if *count < max_count {
                 *count += 1;
                 bytes += bytes_of(&key);
                 keys.push(key);
@@ -203,13 +206,13 @@ impl Search<'_> {
                 living > *limit || (*may_stop && (living == *limit || expired == DeleteTuples::EXPIRED_ALONG));
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        let mut end = self.page(filter, &mut place, rows, &mut take)?;
+        let mut end = self.page(filter, &mut place, rows, &mut collect)?;
         if !matches!(end, End::More) {
             return Ok(None);
         }
         while matches!(end, End::More) {
             rows += PAGE_ROWS;
-            end = self.page(filter, &mut place, PAGE_ROWS, &mut take)?;
+            end = self.page(filter, &mut place, PAGE_ROWS, &mut collect)?;
         }
         if !may_stop && living > *limit {
             return Err(validation::too_many_deletes(*limit as u64, filter));
@@ -230,14 +233,11 @@ fn bytes_of(TupleKey { resource, relation, subject }: &TupleKey) -> usize {
     LENGTHS + objects.iter().sum::<usize>() + relation.as_str().len() + of_subject
 }
 
-// Moves a finished scan to the newest revision before which no write matched its filters, since apply checks only a
-// limited number of later writes.
-
 /// Transactions that are read at once. Each may be large.
 const TRANSACTIONS_AT_ONCE: usize = 64;
 
 /// The newest state, from `at` on, before which nothing that matches one of `filters` was written to `store`.
-pub(crate) fn moved_on(
+pub(crate) fn advance_scan(
     changes: &dyn ChangeSource,
     store: StoreId,
     mut at: Revision,
@@ -307,7 +307,7 @@ mod tests {
         services.tuples.write_tuples(call(), write(UpdateKind::Touch, &names)).await.expect("valid");
         let condition = Precondition { kind: PreconditionKind::MustMatch, filter: owners() };
         let found =
-            services.tuples.look(call(), Requirement::FullyConsistent, &[condition], None).await.expect("readable");
+            services.tuples.prescan(call(), Requirement::FullyConsistent, &[condition], None).await.expect("readable");
         let found = found.expect("apply would have to pass two rows").conditions.remove(0).expect("it is wide");
         assert_eq!((found.keys.len(), found.all), (2, false));
     }
@@ -342,7 +342,7 @@ mod tests {
         let condition = Precondition { kind: PreconditionKind::MustNotMatch, filter: owners() };
         let guarded = DeleteTuples { preconditions: vec![condition], ..delete(None) };
         let error = services.tuples.delete_tuples(call(), guarded).await.expect_err("there are three");
-        assert_eq!(error.code, ErrorCode::PreconditionFailed, "that is judged first");
+        assert_eq!(error.code, ErrorCode::PreconditionFailed, "that is verified first");
     }
 
     #[tokio::test]
@@ -355,7 +355,7 @@ mod tests {
         let viewers = ["document:a#viewer@user:u", "document:b#viewer@user:u", "document:c#viewer@user:u"];
         services.tuples.write_tuples(call(), write(Touch, &viewers)).await.expect("valid");
         let condition = |kind| Precondition { kind, filter: owners() };
-        let found = services.tuples.look(call(), Requirement::FullyConsistent, &[condition(MustMatch)], None).await;
+        let found = services.tuples.prescan(call(), Requirement::FullyConsistent, &[condition(MustMatch)], None).await;
         let found = found.expect("readable").expect("apply would have to pass three rows");
         assert_eq!(found.conditions, [Some(FilterMatches { keys: Vec::new(), all: true })]);
 
@@ -405,7 +405,7 @@ mod tests {
             ..TupleFilter::default()
         };
         let filters = FilterIndex::new([(0, &filter)]);
-        let moved = |until| moved_on(&*node, call().store, begun, &filters, until);
+        let moved = |until| advance_scan(&*node, call().store, begun, &filters, until);
         let mut last = begun;
         for number in 0..=TRANSACTIONS_AT_ONCE {
             last = touch(&format!("document:d{number}#viewer@user:u")).await;

@@ -61,7 +61,7 @@ impl TupleService {
             // As in SpiceDB, a cursor is only valid for the same request.
             let ReadTuples { consistency, filter, limit, cursor: _ } = &request;
             let digest =
-                Digest::of(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
+                Digest::new(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
             let cursor = request.cursor.as_deref();
             let scope = scope(&request.filter);
             let (read_context, place) =
@@ -72,7 +72,7 @@ impl TupleService {
             self.backend.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;
             let ReadContext { view, zookie, raised, .. } = read_context;
 
-            let (outlet, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_terms(call, pages::ADVICE));
+            let (sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
             let limit = if request.limit == 0 { usize::MAX } else { request.limit };
             let shape = move |tuples: Vec<Tuple>| {
                 let with_cursor = |tuple: Tuple| {
@@ -82,7 +82,7 @@ impl TupleService {
                 tuples.into_iter().map(with_cursor).collect()
             };
             let pager = self.pager(call, view, request.filter)?;
-            tokio::spawn(pager.run(outlet, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
+            tokio::spawn(pager.run(sender, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
             Ok(TupleStream { zookie, raised, pages })
         })
     }

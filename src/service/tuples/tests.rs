@@ -171,7 +171,7 @@ async fn a_node_that_lags_behind_the_schema_asks_for_the_latest_before_it_refuse
 }
 
 #[tokio::test]
-async fn a_schema_that_changes_under_a_write_is_judged_anew() {
+async fn a_schema_that_changes_under_a_write_is_validated_anew() {
     let (node, services) = with_schema().await;
     let write = writes(vec![update(UpdateKind::Touch, "document:a#viewer@user:b")]);
 
@@ -235,7 +235,7 @@ const LIMITED_SCHEMA: &str = "
     }";
 
 #[tokio::test]
-async fn what_limits_a_tuple_is_judged_kept_and_replaced() {
+async fn what_limits_a_tuple_is_validated_kept_and_replaced() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
     let write = |update| services.tuples.write_tuples(call(), writes(vec![update]));

@@ -9,21 +9,23 @@ use quorate_core::schema::Schema;
 
 /// Refuses more checks than one request may have.
 pub(crate) fn check_count(count: usize) -> Result<(), Error> {
-    let most = limits::CHECKS_PER_BULK;
-    if count <= most {
+    let max_allowed = limits::CHECKS_PER_BULK;
+    if count <= max_allowed {
         return Ok(());
     }
-    let message = format!("the request has {count} checks, but the limit is {most}; split it");
-    Err(Error::new(ErrorCode::TooManyChecks, message).with("check_count", count).with("maximum_checks_allowed", most))
+    let message = format!("the request has {count} checks, but the limit is {max_allowed}; split it");
+    Err(Error::new(ErrorCode::TooManyChecks, message)
+        .with("check_count", count)
+        .with("maximum_checks_allowed", max_allowed))
 }
 
-/// Checks that a client's `limit` is not above `most`.
-pub(crate) fn check_limit(limit: usize, most: usize) -> Result<(), Error> {
-    if limit > most {
-        let message = format!("the limit is {limit}; use at most {most}");
+/// Checks that a client's `limit` is not above `max_allowed`.
+pub(crate) fn check_limit(limit: usize, max_allowed: usize) -> Result<(), Error> {
+    if limit > max_allowed {
+        let message = format!("the limit is {limit}; use at most {max_allowed}");
         return Err(Error::new(ErrorCode::LimitTooLarge, message)
             .with("limit_provided", limit)
-            .with("maximum_limit_allowed", most));
+            .with("maximum_limit_allowed", max_allowed));
     }
     Ok(())
 }
@@ -59,13 +61,13 @@ pub(super) fn check_subjects<'a>(filters: impl IntoIterator<Item = &'a TupleFilt
 /// Checks the number of preconditions.
 pub(super) fn check_precondition_count(preconditions: &[Precondition]) -> Result<(), Error> {
     let count = preconditions.len();
-    let most = limits::PRECONDITIONS_PER_WRITE;
-    if count > most {
-        let message = format!("the request has {count} preconditions, but the limit is {most}; split it");
+    let max_allowed = limits::PRECONDITIONS_PER_WRITE;
+    if count > max_allowed {
+        let message = format!("the request has {count} preconditions, but the limit is {max_allowed}; split it");
         return Err(Error::new(ErrorCode::TooManyPreconditions, message)
             .with("precondition_count", count)
             // SpiceDB uses this name here, too.
-            .with("maximum_updates_allowed", most));
+            .with("maximum_updates_allowed", max_allowed));
     }
     Ok(())
 }
@@ -78,12 +80,12 @@ pub(super) fn check_precondition_filters(preconditions: &[Precondition]) -> Resu
 /// Checks the size of the metadata.
 pub(super) fn check_metadata(metadata_json: &str) -> Result<(), Error> {
     let bytes = metadata_json.len();
-    let most = limits::TRANSACTION_METADATA_BYTES;
-    if bytes > most {
-        let message = format!("the transaction metadata has {bytes} bytes as JSON; the limit is {most}");
+    let max_allowed = limits::TRANSACTION_METADATA_BYTES;
+    if bytes > max_allowed {
+        let message = format!("the transaction metadata has {bytes} bytes as JSON; the limit is {max_allowed}");
         return Err(Error::new(ErrorCode::MetadataTooLarge, message)
             .with("metadata_byte_size", bytes)
-            .with("maximum_allowed_metadata_byte_size", most));
+            .with("maximum_allowed_metadata_byte_size", max_allowed));
     }
     Ok(())
 }
@@ -113,9 +115,9 @@ pub(super) fn already_exists(key: &TupleKey) -> Error {
         .with("subject_relation", key.subject.relation.as_ref().map_or("", |relation| relation.as_str()))
 }
 
-/// Judges by the state of `view`, whatever the log changes later: a deliberate bug.
+/// Verifies preconditions against the state of `view`, whatever the log changes later: a deliberate bug.
 #[cfg(feature = "mutants")]
-pub(super) fn judge_preconditions(
+pub(super) fn verify_preconditions(
     view: &dyn quorate_storage::store::ReadView,
     preconditions: &[Precondition],
 ) -> Result<(), Error> {
@@ -138,12 +140,12 @@ pub(super) fn precondition_failed(position: u32, preconditions: &[Precondition])
     let Some(Precondition { kind, filter }) = found else {
         return Error::new(ErrorCode::Internal, format!("there is no precondition at position {position}"));
     };
-    let (operation, demand, found) = match kind {
+    let (operation, required, found) = match kind {
         PreconditionKind::MustMatch => ("OPERATION_MUST_MATCH", "a relationship", "there is none"),
         PreconditionKind::MustNotMatch => ("OPERATION_MUST_NOT_MATCH", "no relationship", "there is one"),
     };
     let message = format!(
-        "nothing was changed: precondition {position} requires {demand} that matches `{}`, but {found}",
+        "nothing was changed: precondition {position} requires {required} that matches `{}`, but {found}",
         shown(filter)
     );
     let mut error = Error::new(ErrorCode::PreconditionFailed, message).with("precondition_operation", operation);
@@ -225,11 +227,11 @@ mod tests {
             (PreconditionKind::MustMatch, "a relationship", "there is none"),
             (PreconditionKind::MustNotMatch, "no relationship", "there is one"),
         ];
-        for (kind, demand, found) in cases {
+        for (kind, required, found) in cases {
             let error = precondition_failed(0, &[Precondition { kind, filter: filter.clone() }]);
             let asked = r#"`resource_id:"a" relation:"owner"`"#;
             let message =
-                format!("nothing was changed: precondition 0 requires {demand} that matches {asked}, but {found}");
+                format!("nothing was changed: precondition 0 requires {required} that matches {asked}, but {found}");
             assert_eq!(error.message, message);
             let names: Vec<_> = error.details.iter().map(|(name, _)| *name).collect();
             assert_eq!(names, ["precondition_operation", "precondition_resource_id", "precondition_relation"]);

@@ -1,7 +1,7 @@
-//! Writes: judged against a schema here, against the data where the log is applied.
+//! Writes: validated against a schema here, against the data where the log is applied.
 //!
-//! A write is proposed with the revision of the schema that judged it. If apply finds another one in force, the write
-//! is judged and proposed again. So apply never compiles a schema, and no write gets in that its schema forbids.
+//! A write is proposed with the revision of the schema that validated it. If apply finds another one in force, the write
+//! is validated and proposed again. So apply never compiles a schema, and no write gets in that its schema forbids.
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ use crate::request_digest::RepeatableWrite;
 use crate::schema_cache::ReadySchema;
 use crate::{Call, WriteReceipt};
 
-/// How often a write is judged at most, if the schema keeps changing meanwhile.
+/// How often a write is validated at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
-/// The most updates and preconditions of a write that is judged on the network thread.
-const AT_ONCE: usize = 16;
+/// The most updates and preconditions of a write that is validated on the network thread.
+const INLINE_UPDATES: usize = 16;
 
 /// Changes to tuples, all or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -42,7 +42,7 @@ pub struct WriteTuples {
 }
 
 /// The schema that a write is valid under.
-struct Judgement {
+struct ValidatedWrite {
     /// The revision by which apply knows it.
     schema_revision: Revision,
     ready: Arc<ReadySchema>,
@@ -63,7 +63,7 @@ impl TupleService {
         Box::pin(async move {
             check_shape(&request)?;
             if request.updates.is_empty() && request.preconditions.is_empty() && request.key.is_none() {
-                // Nothing to write, to judge or to remember: the present state satisfies the request.
+                // Nothing to write, to validate or to remember: the present state satisfies the request.
                 let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
                 return Ok(WriteReceipt { zookie: read_context.zookie, replayed: false });
             }
@@ -71,7 +71,7 @@ impl TupleService {
         })
     }
 
-    /// Judges and proposes a write whose shape was checked.
+    /// Validates and proposes a write whose shape was checked.
     pub(super) async fn propose_write(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
         let WriteTuples { updates, preconditions, metadata_json, key } = &request;
         let keyed = keyed(key.clone(), RepeatableWrite::Tuples { updates, preconditions, metadata_json });
@@ -86,17 +86,17 @@ impl TupleService {
         for _ in 0..ATTEMPTS {
             // An earlier attempt with the same key may have taken effect.
             let explain = |error| if request.key.is_some() { error } else { before_proposal(error) };
-            let judged = self.judge(call, requirement, &request).await.map_err(explain)?;
-            let found = match &judged {
-                Precheck::InOrder(_) => self.look(call, requirement, &request.preconditions, None).await?,
+            let validated = self.validate(call, requirement, &request).await.map_err(explain)?;
+            let found = match &validated {
+                Precheck::Valid(_) => self.prescan(call, requirement, &request.preconditions, None).await?,
                 Precheck::Refused(_) => None,
             };
-            let write = |Judgement { schema_revision, ready }| {
-                let was_judged = Mutant::JudgedAtPropose.is_on();
+            let write = |ValidatedWrite { schema_revision, ready }| {
+                let was_verified = Mutant::JudgedAtPropose.is_on();
                 let change = quorate_raft::WriteTuples {
                     store: call.store,
                     schema_revision,
-                    preconditions: if was_judged { Vec::new() } else { request.preconditions.clone() },
+                    preconditions: if was_verified { Vec::new() } else { request.preconditions.clone() },
                     updates: attributes::marked(ready.schema(), &request.updates),
                     metadata_json: metadata_json.clone(),
                     request: keyed.clone(),
@@ -104,9 +104,9 @@ impl TupleService {
                 Prescanned { change, found }
             };
             let ProposalResult { revision, repeated, outcome } =
-                self.backend.settle(call, keyed.as_ref(), judged, write).await?;
+                self.backend.propose_or_replay(call, keyed.as_ref(), validated, write).await?;
             match outcome {
-                Ok(()) => return self.backend.written(call.store, revision, repeated),
+                Ok(()) => return self.backend.receipt(call.store, revision, repeated),
                 Err(WriteRefusal::SchemaChanged { current }) => {
                     requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
                 }
@@ -126,63 +126,66 @@ impl TupleService {
     /// A schema under which `request` is valid.
     ///
     /// This node may lag, so that its schema refuses what the latest one allows: only the latest one refuses for good.
-    async fn judge(
+    async fn validate(
         &self,
         call: Call,
         first: Requirement,
         request: &Arc<WriteTuples>,
-    ) -> Result<Precheck<Judgement>, Error> {
-        match self.judge_under(call, first, request).await? {
-            Precheck::InOrder(judgement) => Ok(Precheck::InOrder(judgement)),
-            Precheck::Refused(_) => self.judge_under(call, Requirement::FullyConsistent, request).await,
+    ) -> Result<Precheck<ValidatedWrite>, Error> {
+        match self.validate_at(call, first, request).await? {
+            Precheck::Valid(write) => Ok(Precheck::Valid(write)),
+            Precheck::Refused(_) => self.validate_at(call, Requirement::FullyConsistent, request).await,
         }
     }
 
-    async fn judge_under(
+    async fn validate_at(
         &self,
         call: Call,
         requirement: Requirement,
         request: &Arc<WriteTuples>,
-    ) -> Result<Precheck<Judgement>, Error> {
+    ) -> Result<Precheck<ValidatedWrite>, Error> {
         let read_context = self.backend.read_context(call, requirement).await?;
         // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
-        if request.updates.len() + request.preconditions.len() <= AT_ONCE
+        if request.updates.len() + request.preconditions.len() <= INLINE_UPDATES
             && self.backend.pool.has_time()
             && !Mutant::JudgedAtPropose.is_on()
-            && let Some(ready) = read_context.in_force_alone()
-            && let Some(schema_revision) = read_context.judged_by(ready.revision)
+            && let Some(ready) = read_context.sole_cached_schema()
+            && let Some(schema_revision) = read_context.validation_revision(ready.revision)
             && !attributes::adds_to_sets(ready.schema(), &request.updates)
             && check_names(ready.schema(), request).is_ok()
         {
-            return Ok(Precheck::InOrder(Judgement { schema_revision, ready }));
+            return Ok(Precheck::Valid(ValidatedWrite { schema_revision, ready }));
         }
         let request = Arc::clone(request);
         self.backend
             .pool
             .run(call.deadline, move || {
-                let ready = read_context.in_force()?;
-                let Some(schema_revision) = read_context.judged_by(ready.revision) else {
+                let ready = read_context.active_schema()?;
+                let Some(schema_revision) = read_context.validation_revision(ready.revision) else {
                     const MESSAGE: &str = "there is no schema yet; write one first";
                     return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
                 };
                 #[cfg(feature = "mutants")]
                 if Mutant::JudgedAtPropose.is_on()
                     && let Err(refused) =
-                        validation::judge_preconditions(read_context.view.as_ref(), &request.preconditions)
+                        validation::verify_preconditions(read_context.view.as_ref(), &request.preconditions)
                 {
                     return Ok(Precheck::Refused(refused));
                 }
                 let others = others(&read_context)?;
-                let judged = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
-                let judged =
-                    judged.and(attributes::check_sets(ready.schema(), &request.updates, read_context.view.as_ref())?);
-                Ok(judged.map(|()| Judgement { schema_revision, ready }).into())
+                let validated = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
+                let validated = validated.and(attributes::check_sets(
+                    ready.schema(),
+                    &request.updates,
+                    read_context.view.as_ref(),
+                )?);
+                Ok(validated.map(|()| ValidatedWrite { schema_revision, ready }).into())
             })
             .await
     }
 }
 
-/// The schemas that judge a write beside the active one: the version that is being rolled out, since all
+/// The schemas that validate a write beside the active one: the version that is being rolled out, since all
 /// relationships must be valid under it whenever it comes into force, and the version that the request names.
 fn others(read_context: &ReadContext) -> Result<Vec<(String, Arc<ReadySchema>)>, Error> {
     let mut others = Vec::new();
@@ -222,12 +225,12 @@ fn check_shape(request: &WriteTuples) -> Result<(), Error> {
     validation::check_subjects(request.preconditions.iter().map(|precondition| &precondition.filter))?;
     validation::check_metadata(&request.metadata_json)?;
     let count = request.updates.len();
-    let most = limits::UPDATES_PER_WRITE;
-    if count > most {
-        let message = format!("the request has {count} updates, but the limit is {most}; split it");
+    let max_updates = limits::UPDATES_PER_WRITE;
+    if count > max_updates {
+        let message = format!("the request has {count} updates, but the limit is {max_updates}; split it");
         return Err(Error::new(ErrorCode::TooManyUpdates, message)
             .with("update_count", count)
-            .with("maximum_updates_allowed", most));
+            .with("maximum_updates_allowed", max_updates));
     }
     validation::check_precondition_count(&request.preconditions)?;
     let mut seen = HashSet::with_capacity(count);

@@ -45,7 +45,7 @@ pub(super) fn definitions(
     path: &Path,
     text: &str,
 ) -> Result<usize, ValidationProblem> {
-    Ok(model_file::compile(&model_file::of_text(files, kind, path, text)?, path)?.definitions.len())
+    Ok(model_file::compile(&model_file::from_text(files, kind, path, text)?, path)?.definitions.len())
 }
 
 /// Runs the tests in a file, and adds those that fail to `report`.
@@ -55,7 +55,7 @@ pub(super) fn run_tests(
     text: &str,
     report: &mut Report,
 ) -> Result<Counts, ValidationProblem> {
-    test_runner::judge(environment, TestFile::parse(environment, path, text)?, &mut report.problems)
+    test_runner::run(environment, TestFile::parse(environment, path, text)?, &mut report.problems)
 }
 
 /// The store that a file describes: a model, and in a file of tests the tuples that all tests share.

@@ -17,13 +17,13 @@ pub fn model_text(
     path: &Path,
     text: &str,
 ) -> Result<String, ValidationProblem> {
-    let model = of_text(files, kind, path, text)?;
+    let model = from_text(files, kind, path, text)?;
     compile(&model, path)?;
     Ok(if kind == OpenfgaFileKind::Modules { model.to_json().to_string() } else { text.to_owned() })
 }
 
 /// Parses the model in a file of this kind.
-pub(super) fn of_text(
+pub(super) fn from_text(
     files: &dyn Files,
     kind: OpenfgaFileKind,
     path: &Path,
@@ -42,7 +42,7 @@ pub(super) fn load(files: &dyn Files, folder: &Path, name: &str) -> Result<(Mode
         .map_err(|error| ValidationProblem::unreadable(error, &path, ValidationProblem::whole))?;
     let kind = kind(&path, &text).filter(|kind| shows(*kind, &text));
     let kind = kind.ok_or_else(|| ValidationProblem::whole("it is not a model"))?;
-    let model = of_text(files, kind, &path, &text).map_err(|problem| problem.in_file(&path))?;
+    let model = from_text(files, kind, &path, &text).map_err(|problem| problem.in_file(&path))?;
     Ok((model, path))
 }
 

@@ -12,7 +12,7 @@ use crate::sandbox::{RefusedTuple, Sandbox};
 use crate::{Counts, Environment, ValidationProblem};
 
 /// Runs each test with the shared tuples and its own, and adds to `problems`. Fails if these tuples are invalid.
-pub(super) fn judge(
+pub(super) fn run(
     environment: &Environment<'_>,
     document: TestFile,
     problems: &mut Vec<ValidationProblem>,
@@ -258,7 +258,7 @@ tests:
     }
 
     #[test]
-    fn what_cannot_be_judged_says_why() {
+    fn what_cannot_be_evaluated_says_why() {
         for (tests, line, message) in [
             ("  - tuples: [{user: 'group:a', relation: viewer, object: 'doc:1'}]", 25, "tuple doc:1#viewer@group:a: "),
             (

@@ -36,7 +36,7 @@ impl FileKind {
         Self::of(text).or(is_schema.then_some(Self::Schema))
     }
 
-    fn of_line(line: &str) -> Option<Self> {
+    fn from_line(line: &str) -> Option<Self> {
         let word = line.find(|c: char| !c.is_alphanumeric() && c != '_').map_or(line, |end| &line[..end]);
         let after = line[word.len()..].trim_start();
         // Object types can have these names too, also as a prefix: `schema:main#owner@user:ada`.
@@ -94,7 +94,7 @@ impl Finder {
             || rest.starts_with(FENCE)
             || rest == "---"
             || rest.starts_with('%');
-        (!says_nothing).then(|| FileKind::of_line(rest))
+        (!says_nothing).then(|| FileKind::from_line(rest))
     }
 }
 

@@ -173,8 +173,8 @@ impl<S: Records + ?Sized> Records for Box<S> {
 /// at the end.
 pub fn read_line(input: &mut impl BufRead, buffer: &mut Vec<u8>, line: u64) -> Result<u64, LineError> {
     let before = buffer.len();
-    let most = LONGEST_LINE as u64 + 1;
-    let read = input.take(most).read_until(b'\n', buffer).map_err(|source| LineError::reading(line, source))?;
+    let max_bytes = LONGEST_LINE as u64 + 1;
+    let read = input.take(max_bytes).read_until(b'\n', buffer).map_err(|source| LineError::reading(line, source))?;
     if buffer.len() - before > LONGEST_LINE && buffer.last() != Some(&b'\n') {
         return Err(LineError::Text { line, problem: "is longer than any relationship" });
     }

@@ -25,7 +25,7 @@ pub(in crate::node) struct StoreAdmin {
 
 impl StoreAdmin {
     /// For a store that is served at `address`.
-    pub(super) fn of(store: Arc<TestStore>, address: String) -> Self {
+    pub(super) fn new(store: Arc<TestStore>, address: String) -> Self {
         Self { store: Some(store), address }
     }
 

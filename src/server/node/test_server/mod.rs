@@ -20,7 +20,7 @@ use stores::TestStores;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::listeners::{bind, print_ready, public_address, take};
+use super::listeners::{bind, print_ready, public_address, start_listener};
 use super::{ServeError, open_files};
 
 /// Long, since a machine that is busy with tests is slow, and a hanging test is noticed anyway.
@@ -84,10 +84,10 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
     let most = open_files::connections(CONNECTIONS, listeners, open_files::raise());
     let connections = ConnectionLimits { most, most_from_one: None };
     let take = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
-        take(bound, name, protocol, connections, &None)
+        start_listener(bound, name, protocol, connections, &None)
     };
-    let grpc = take(client, "client", Protocol::Http2)?;
-    let gateway = gateway.map(|bound| take(bound, "gateway", Protocol::Http1)).transpose()?;
+    let grpc = start_listener(client, "client", Protocol::Http2)?;
+    let gateway = gateway.map(|bound| start_listener(bound, "gateway", Protocol::Http1)).transpose()?;
     let allowed_origins = server.allowed_origins;
     let listeners = Listeners {
         grpc,

@@ -32,7 +32,7 @@ pub(super) struct TestStores {
     /// What each store is a copy of at first.
     template: Arc<MemoryStore>,
     address: String,
-    most: usize,
+    max_stores: usize,
     table: Mutex<StoreTable>,
 }
 
@@ -50,15 +50,15 @@ struct CachedStore {
 }
 
 impl TestStores {
-    /// Starts without stores, and never has more than `most`.
-    pub(super) fn new(shared: Arc<Services>, template: Arc<MemoryStore>, address: String, most: usize) -> Self {
-        Self { shared, template, address, most: most.max(1), table: Mutex::default() }
+    /// Starts without stores, and never has more than `max_stores`.
+    pub(super) fn new(shared: Arc<Services>, template: Arc<MemoryStore>, address: String, max_stores: usize) -> Self {
+        Self { shared, template, address, max_stores: max_stores.max(1), table: Mutex::default() }
     }
 
     fn begin(&self, now: u64) -> Result<CachedStore, Error> {
         let services = Arc::new(self.shared.beside());
         let store = TestStore::begin(&services, Arc::new(self.template.fork()))?;
-        let admin = Arc::new(StoreAdmin::of(store, self.address.clone()));
+        let admin = Arc::new(StoreAdmin::new(store, self.address.clone()));
         let own = Arc::new(KeyServices::new(Arc::clone(&services), admin));
         Ok(CachedStore { services, own, last_call: now })
     }
@@ -79,11 +79,11 @@ impl PerKey for TestStores {
             let message = format!(
                 "the store of this key was dropped, because {} others were used since; the next call starts a new \
                  one (--stores keeps more)",
-                self.most
+                self.max_stores
             );
             return Err(Error::new(ErrorCode::WrongState, message));
         }
-        if table.kept.len() >= self.most {
+        if table.kept.len() >= self.max_stores {
             table.drop_oldest();
         }
         let kept = table.kept.entry(hash).insert_entry(self.begin(now)?);
@@ -219,10 +219,10 @@ mod tests {
 
     use super::*;
 
-    fn stores(most: usize) -> TestStores {
+    fn stores(max_stores: usize) -> TestStores {
         let wait = Duration::from_secs(20);
         let limits = ServiceLimits { concurrent_evaluations: 1, evaluation_wait: wait, request_timeout: wait };
-        TestStores::new(Arc::new(Services::new(limits)), Arc::default(), "127.0.0.1:1".into(), most)
+        TestStores::new(Arc::new(Services::new(limits)), Arc::default(), "127.0.0.1:1".into(), max_stores)
     }
 
     #[tokio::test]

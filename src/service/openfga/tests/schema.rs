@@ -8,7 +8,7 @@ use quorate_core::model::{
 };
 use quorate_raft::FeatureLevel;
 
-use super::{OpenfgaService, QueryOptions, Write};
+use crate::openfga::{OpenfgaService, QueryOptions, Write};
 use crate::testing::{TestNode, call};
 use crate::{Call, CheckItem, OtherSchema, Services, WriteSchema};
 
@@ -154,7 +154,7 @@ async fn a_plan_says_what_will_count_for_nothing() {
 }
 
 #[tokio::test]
-async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
+async fn a_candidate_is_compared_and_tried_but_decides_nothing() {
     let world = World::new().await;
     let (latest, _) = world.write(MODEL, "k").await;
     let writes = vec![Tuple::unqualified(key("owner"))];
@@ -165,16 +165,16 @@ async fn a_candidate_is_compared_and_tried_but_judges_nobody() {
     let kept = services.releases.keep_schema(call, strict.clone()).await.expect("valid").version;
     assert_eq!(services.releases.keep_schema(call, strict.clone()).await.expect("the same").version, kept);
     assert_eq!(services.versions.read_schema_version(call, kept).await.expect("kept").trim_end(), strict.trim_end());
-    let in_force = services.versions.schema_versions(call, None, 0).await.expect("there").versions.remove(0);
-    assert_eq!(in_force.model, Some(latest));
-    let changes = services.versions.diff_schema_versions(call, in_force.id, kept).await.expect("both are there");
+    let active = services.versions.schema_versions(call, None, 0).await.expect("there").versions.remove(0);
+    assert_eq!(active.model, Some(latest));
+    let changes = services.versions.diff_schema_versions(call, active.id, kept).await.expect("both are there");
     assert!(!changes.is_empty());
 
     let view = || key("viewer");
     assert!(world.fga().check(call, QueryOptions::default(), view()).await.expect("answers").value);
     let TupleKey { resource, relation, subject } = view();
     let item = CheckItem { resource, permission: relation, subject, context: Default::default() };
-    let consistency = super::CONSISTENCY;
+    let consistency = crate::openfga::CONSISTENCY;
     let compared = services.shadows.compare_checks(call, &consistency, OtherSchema::Version(kept), vec![item]).await;
     let differences = compared.expect("both answer").differences;
     let answers = differences.iter().map(|(_, it)| (&it.answered, &it.tried)).next().expect("it would be denied");
@@ -212,19 +212,21 @@ async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
         .await
         .expect("nothing is in its way");
 
-    let asked =
-        || vec![super::CheckQuery { key: key("viewer"), contextual: Vec::new(), context: Default::default() }; 2];
+    let asked = || {
+        vec![crate::openfga::CheckQuery { key: key("viewer"), contextual: Vec::new(), context: Default::default() }; 2]
+    };
     let lists = || crate::ResourceQuestion {
         resource_type: key("viewer").resource.object_type,
         permission: key("viewer").relation,
         subject: key("viewer").subject,
     };
     let views = async |model: Option<ModelUlid>| {
-        let terms = || QueryOptions { model, ..QueryOptions::default() };
-        let one = world.fga().check(call, terms(), key("viewer")).await.expect("answers").value;
-        let many = world.fga().check_many(call, model, super::CONSISTENCY, asked()).await.expect("answers").value;
+        let options = || QueryOptions { model, ..QueryOptions::default() };
+        let one = world.fga().check(call, options(), key("viewer")).await.expect("answers").value;
+        let many =
+            world.fga().check_many(call, model, crate::openfga::CONSISTENCY, asked()).await.expect("answers").value;
         assert_eq!(many, [Ok(one), Ok(one)]);
-        let mut found = world.fga().list_objects(call, terms(), lists()).await.expect("answers").value;
+        let mut found = world.fga().list_objects(call, options(), lists()).await.expect("answers").value;
         assert_eq!(found.recv().await.is_some_and(|batch| batch.is_ok_and(|ids| !ids.is_empty())), one);
         one
     };

@@ -150,7 +150,7 @@ async fn every_read_is_raised_to_the_floor_of_its_type_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_view_is_judged_by_the_floors_that_it_ends_up_with() {
+async fn a_view_is_compared_with_the_floors_that_it_ends_up_with() {
     let (node, services) = with_tuple().await;
     let version = set(&services, &[]).await.revision;
     node.asked.lock().clear();

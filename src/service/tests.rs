@@ -107,14 +107,14 @@ async fn a_stream_that_does_not_end_by_its_deadline_says_so() {
     let (_, services) = TestNode::start();
     write_results(&services).await;
     // On a busy machine the first items take their time.
-    let mut patience = Duration::from_millis(1500);
+    let mut timeout = Duration::from_millis(1500);
     let found = loop {
-        let late = Call { stream_deadline: Some(Instant::now() + patience), ..call() };
+        let late = Call { stream_deadline: Some(Instant::now() + timeout), ..call() };
         let found = ends(&services, late).await;
-        if found.iter().all(|(_, end)| end.items > 0) || patience > Duration::from_secs(30) {
+        if found.iter().all(|(_, end)| end.items > 0) || timeout > Duration::from_secs(30) {
             break found;
         }
-        patience *= 3;
+        timeout *= 3;
     };
     for (stream, end) in found {
         assert_eq!(end.error, Some(ErrorCode::DeadlineExceeded), "{stream}");

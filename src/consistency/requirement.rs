@@ -1,0 +1,27 @@
+//! What a read demands: the table of the consistency contract as a type.
+
+use std::time::Duration;
+
+use quorate_core::model::Revision;
+
+/// The required freshness of a view. The revisions come from verified zookies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Requirement {
+    /// Linearizable: every write acknowledged before the request began is seen.
+    FullyConsistent,
+    /// At this revision or later.
+    AtLeastAsFresh(Revision),
+    /// At exactly this revision.
+    AtExactSnapshot(Revision),
+    /// No older than this when the view is taken, by this node's own clock.
+    MaxStaleness {
+        /// The maximum age.
+        bound: Duration,
+        /// Whether an older state is an error, instead of a reason to ask the leader.
+        local_only: bool,
+    },
+    /// At most this many log entries behind what was committed when the request began.
+    MaxLag(u64),
+    /// The state that this node has applied, if it is not older than the node's ceiling.
+    MinimizeLatency,
+}

@@ -1,0 +1,109 @@
+//! Restoring a backup: its files become the data of the first node of a new cluster.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use futures::future::BoxFuture;
+use quorate_raft::{BackupInfo, NodeIdentity, RestoreError};
+use quorate_runtime::security::KEY_USE_FILE;
+use quorate_tokens::ISSUER_KEYS_FOLDER;
+
+use super::identity::{DataDir, Identity, IdentityError, Origin, failed};
+use super::*;
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestorationError {
+    /// The new data directory cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The files of the backup cannot be restored.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+}
+
+/// An empty data directory, locked for a new node.
+pub struct Restoration {
+    data: DataDir,
+    making: PathBuf,
+    files: PathBuf,
+}
+
+impl Restoration {
+    /// Locks `dir`, which must be empty or missing.
+    pub fn begin(dir: &Path) -> Result<Self, RestorationError> {
+        if has_content(dir).map_err(failed(dir))? {
+            return Err(IdentityError::NotEmpty(dir.to_owned()).into());
+        }
+        let data = DataDir::open(dir)?;
+        let making = data.begin_founding()?;
+        let files = making.join("files");
+        fs::create_dir(&files).map_err(failed(&files))?;
+        Ok(Self { data, making, files })
+    }
+
+    /// The folder for the files of the backup.
+    #[must_use]
+    pub fn files(&self) -> &Path {
+        &self.files
+    }
+
+    /// Founds the cluster from these files, which must match `expected`. If interrupted, the next start finds an empty
+    /// directory, or finishes the founding.
+    #[inline(never)]
+    pub fn perform(
+        self,
+        expected: BackupInfo,
+        keep_zookies: bool,
+    ) -> BoxFuture<'static, Result<NodeIdentity, RestorationError>> {
+        Box::pin(self.found(expected, keep_zookies))
+    }
+
+    async fn found(self, expected: BackupInfo, keep_zookies: bool) -> Result<NodeIdentity, RestorationError> {
+        // Never 0, which stands for "none" between nodes. The lineage is new even if zookies are kept: it distinguishes
+        // nodes and zookies from before and after the restore.
+        let lineage = rand::random::<u64>().max(1);
+        let membership = quorate_raft::restore(&self.files, &self.making, lineage, expected, keep_zookies).await?;
+        self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
+        Ok(membership)
+    }
+}
+
+/// Whether a folder holds more than traces of an interrupted restore, and folders named `before-…`: a mounted volume
+/// cannot be renamed, so its earlier data is put aside inside of it.
+fn has_content(dir: &Path) -> io::Result<bool> {
+    let entries = match fs::read_dir(dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    for entry in entries {
+        let name = entry?.file_name();
+        let is_aside = name.as_encoded_bytes().starts_with(b"before-");
+        if !is_aside
+            && !["lock", "founding", "lost+found", KEY_USE_FILE, ISSUER_KEYS_FOLDER].iter().any(|trace| name == *trace)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+
+    #[test]
+    fn nothing_is_restored_over_what_is_there() {
+        let home = tempfile::tempdir().unwrap();
+        for (name, allowed) in
+            [("identity", false), ("state", false), ("notes", false), ("lost+found", true), ("before-restore", true)]
+        {
+            let dir = home.path().join(format!("with-{name}"));
+            fs::create_dir_all(dir.join(name)).unwrap();
+            assert_eq!(Restoration::begin(&dir).is_ok(), allowed, "{name}");
+        }
+        let missing = home.path().join("missing");
+        drop(Restoration::begin(&missing).unwrap());
+        Restoration::begin(&missing).expect("traces of a restore that was broken off");
+    }
+}

@@ -1,0 +1,42 @@
+//! Backups as a use case: what a node provides of its state.
+
+use futures::stream::BoxStream;
+use quorate_core::model::{Error, Revision};
+
+/// A file of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupFile {
+    /// Its name, without any folder.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+    /// Its BLAKE3 hash.
+    pub blake3: [u8; 32],
+}
+
+/// The content of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupManifest {
+    /// The lineage of the cluster.
+    pub lineage: u64,
+    /// The node that made the backup.
+    pub node_id: u64,
+    /// The index of the state.
+    pub revision: Revision,
+    /// The term of the entry at this index.
+    pub term: u64,
+    /// The oldest revision that can be read in it.
+    pub oldest: Revision,
+    /// The hash chain at the index, in hexadecimal.
+    pub state_hash: String,
+    /// The files, sorted by name.
+    pub files: Vec<BackupFile>,
+}
+
+/// A backup that is streamed to the client. Dropping it cancels the backup.
+pub struct BackupStream {
+    /// The content of the backup.
+    pub manifest: BackupManifest,
+    /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
+    pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
+}

@@ -1,0 +1,51 @@
+//! Foresees that a write will wait for a point. The node learns that only some time after it has sent the change, and a
+//! second message to each point costs as much as the first one. So after writes that were awaited, the point is asked to
+//! confirm the next changes together with them.
+
+use quorate_core::model::Revision;
+
+/// The changes after an awaited write that the point is asked to confirm at once. If no write waits for them, the
+/// questions end, so that they never cost much.
+const PREDICTED_CHANGES: u32 = 4;
+
+/// What one point is likely to be asked.
+#[derive(Debug, Default)]
+pub(super) struct AckPrediction {
+    /// The last revision that a write waited for.
+    awaited: Revision,
+    left: u32,
+}
+
+impl AckPrediction {
+    /// Notes the last revision that a write waits for.
+    pub(super) fn learn(&mut self, awaited: Revision) {
+        if awaited > self.awaited {
+            *self = Self { awaited, left: PREDICTED_CHANGES };
+        }
+    }
+
+    /// Whether a write will probably wait for the change that is being sent.
+    pub(super) fn expects(&mut self) -> bool {
+        let is_likely = self.left > 0;
+        self.left = self.left.saturating_sub(1);
+        is_likely
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_changes_after_an_awaited_write_are_expected_to_be_awaited() {
+        let mut prediction = AckPrediction::default();
+        prediction.learn(Revision::ZERO);
+        assert!(!prediction.expects(), "no write has waited yet");
+        for at in [5, 7] {
+            prediction.learn(Revision::new(at));
+            assert!((0..PREDICTED_CHANGES).all(|_| prediction.expects()));
+            prediction.learn(Revision::new(at));
+            assert!(!prediction.expects(), "no write has waited since");
+        }
+    }
+}
