@@ -179,7 +179,7 @@ pub(crate) async fn serve_routes(
     let reporting = report_health(reporter.clone(), api.services.readiness(), shutdown.clone());
     let meta = ResponseMeta::new(Arc::clone(&api.cluster));
     let recorder = Recorder::new(api.audit.clone(), Arc::clone(&api.cluster));
-    let key = RequireKey::new(keyring, Quotas::new(limits).with_door(api.services.door()), recorder);
+    let key = RequireKey::new(keyring, Quotas::new(limits).with_door(api.services.admission_control()), recorder);
     let outer = ServerMiddleware { connection: ConnectionAuth::by_key(key.clone()), meta };
     let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
     let gateway = async {

@@ -69,7 +69,7 @@ pub(super) fn load(file: &Path) -> Result<LoadedSchema, Failure> {
     if let Some(kind) = openfga_kind(file, &text) {
         return model(kind, file, &text).map(LoadedSchema::alone);
     }
-    match FileKind::of_file(file, &text) {
+    match FileKind::from_file(file, &text) {
         Some(FileKind::Schema) | None => {}
         Some(other) => return Err(input_file::misplaced(other, file, "a schema")),
     }

@@ -65,7 +65,7 @@ impl ViewSource for BackupViews {
         &*self.state.store
     }
 
-    fn ledger(&self) -> &dyn KeyValues {
+    fn key_values(&self) -> &dyn KeyValues {
         &*self.state.store
     }
 

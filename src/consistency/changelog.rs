@@ -72,13 +72,13 @@ impl ReplicaChanges {
     /// The changelog of `replica`.
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
-        let changes = Self::of(Arc::clone(replica.store()), replica.applied(), replica.removed());
+        let changes = Self::from_store(Arc::clone(replica.store()), replica.applied(), replica.removed());
         Self { retain: replica.history().retain, ..changes }
     }
 
     /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.
     #[must_use]
-    pub fn of(
+    pub fn from_store(
         store: Arc<dyn StateStore>,
         applied: watch::Receiver<AppliedMark>,
         removed: watch::Receiver<bool>,
@@ -294,7 +294,7 @@ mod tests {
         let mark = AppliedMark { revision: Revision::new(3), chain: [0; 32], cluster_time: TimestampMs(0) };
         let applied = watch::Sender::new(mark);
         let removed = watch::Sender::new(false);
-        let changes = ReplicaChanges::of(Arc::new(store), applied.subscribe(), removed.subscribe());
+        let changes = ReplicaChanges::from_store(Arc::new(store), applied.subscribe(), removed.subscribe());
         let read = |after| {
             let read = changes.changes(STORE, Revision::new(after), 128).unwrap();
             (read.records.len(), read.through.index())

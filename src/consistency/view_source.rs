@@ -50,7 +50,7 @@ pub trait ViewSource: Send + Sync {
     fn directory(&self) -> &dyn StoreCatalog;
 
     /// The records that commands keep beside relationships, in the state that this node has applied.
-    fn ledger(&self) -> &dyn KeyValues;
+    fn key_values(&self) -> &dyn KeyValues;
 
     /// The greatest age of the state that any default read is answered from.
     fn ceiling(&self) -> Duration;

@@ -269,7 +269,7 @@ impl ViewSource for ReplicaViews {
         &*self.store
     }
 
-    fn ledger(&self) -> &dyn KeyValues {
+    fn key_values(&self) -> &dyn KeyValues {
         &*self.store
     }
 

@@ -135,7 +135,7 @@ impl Services {
 
     /// The admission control, which can refuse requests for evaluations before they are read.
     #[must_use]
-    pub fn door(&self) -> AdmissionControl {
+    pub fn admission_control(&self) -> AdmissionControl {
         self.backend.pool.admission_control()
     }
 

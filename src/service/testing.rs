@@ -177,7 +177,7 @@ impl ViewSource for TestNode {
         &*self.store
     }
 
-    fn ledger(&self) -> &dyn KeyValues {
+    fn key_values(&self) -> &dyn KeyValues {
         &*self.store
     }
 

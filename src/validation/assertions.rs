@@ -142,7 +142,7 @@ relationships: |-
 "#;
 
     fn report(text: &str) -> Report {
-        validate(&Environment::of(&SentFiles::default()), Path::new("a.yaml"), text)
+        validate(&Environment::from_files(&SentFiles::default()), Path::new("a.yaml"), text)
     }
 
     /// Returns the lines and messages of the problems.

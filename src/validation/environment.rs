@@ -40,7 +40,7 @@ impl Environment<'_> {
 #[cfg(any(test, feature = "testing"))]
 impl<'a> Environment<'a> {
     /// With these files, at the beginning of 2026.
-    pub fn of(files: &'a dyn Files) -> Self {
+    pub fn from_files(files: &'a dyn Files) -> Self {
         Self { files, now: TimestampMs(1_767_225_600_000), cancel_token: None }
     }
 }

@@ -131,7 +131,7 @@ impl Files for SentFiles {
 #[cfg(any(test, feature = "testing"))]
 impl SentFiles {
     /// The files with these names and texts.
-    pub fn of(files: &[(&str, &str)]) -> Self {
+    pub fn from_files(files: &[(&str, &str)]) -> Self {
         Self(files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect())
     }
 }
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_sent_file_is_found_by_its_path_and_else_by_its_name() {
-        let files = SentFiles::of(&[("a.zed", "top"), ("./sub/a.zed", "\u{feff}below\r\n")]);
+        let files = SentFiles::from_files(&[("a.zed", "top"), ("./sub/a.zed", "\u{feff}below\r\n")]);
         let read = |name: &str| read_named(&files, Path::new("."), name, 100).map_err(String::from);
         assert_eq!(read("sub/a.zed").expect("by its path").trim_end(), "below");
         assert_eq!(read("../other/a.zed").expect("by its name"), "top");

@@ -110,7 +110,7 @@ fn validate_into(
         }
         None => {}
     }
-    match FileKind::of_file(path, text) {
+    match FileKind::from_file(path, text) {
         Some(FileKind::Schema) => {
             let schema = SchemaSource::from_file(environment.files, path, text)?.compile(&mut report.warnings)?;
             match schema.definitions.len() {

@@ -76,7 +76,7 @@ impl SchemaSource {
         let folder = folder_of(path);
         let text = read_named(files, folder, &name.text, limits::SCHEMA_BYTES).map_err(|error| refuse(error.into()))?;
         let file = path_of(folder, &name.text);
-        match FileKind::of_file(&file, &text) {
+        match FileKind::from_file(&file, &text) {
             Some(FileKind::Schema) => Self::from_file(files, &file, &text),
             Some(_) | None => Err(refuse("it is not a schema".to_owned())),
         }

@@ -64,7 +64,7 @@ struct DefaultStore<'a> {
 impl<'a> DefaultStore<'a> {
     fn add(&mut self, environment: &Environment<'_>, path: &'a Path, text: &str) -> Result<(), ValidationProblem> {
         let is_table = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv"));
-        let (schema, tuples) = match FileKind::of_file(path, text) {
+        let (schema, tuples) = match FileKind::from_file(path, text) {
             Some(FileKind::Schema) => (Some(SchemaSource::from_file(environment.files, path, text)?), Vec::new()),
             _ if is_table => (None, all(Table::new(text.as_bytes(), 0))?),
             Some(FileKind::Relationships) => (None, all(Lines::<_, Tuple>::new(text.as_bytes(), 0))?),

@@ -13,7 +13,7 @@ const TUPLE: &str = "- {user: 'user:a', relation: viewer, object: 'doc:1'}\n";
 
 /// The report about the first file.
 fn report(files: &[(&str, &str)]) -> Report {
-    validate(&Environment::of(&SentFiles::of(files)), Path::new(files[0].0), files[0].1)
+    validate(&Environment::from_files(&SentFiles::from_files(files)), Path::new(files[0].0), files[0].1)
 }
 
 fn lines(problems: &[ValidationProblem], path: &str) -> Vec<String> {
@@ -125,7 +125,7 @@ fn a_file_is_split_as_it_is_written() {
 fn load(count: usize, files: &[(&str, &str)]) -> Result<Vec<StoreData>, String> {
     let loaded: Vec<(PathBuf, String)> =
         files[..count].iter().map(|(name, text)| (name.into(), (*text).to_owned())).collect();
-    let data = store_data(&Environment::of(&SentFiles::of(files)), &loaded, &mut Vec::new());
+    let data = store_data(&Environment::from_files(&SentFiles::from_files(files)), &loaded, &mut Vec::new());
     data.map_err(|problem| problem.at(problem.file.as_deref().expect("it names its file")))
 }
 

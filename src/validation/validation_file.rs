@@ -1,4 +1,5 @@
-//! Parses a validation file into data with line numbers, before anything is evaluated.
+//! Parses a validation file into data with line numbers, before anything is evaluated: its schema, relationships,
+//! assertions, and the lines of its `validation` block.
 
 use std::collections::BTreeSet;
 use std::path::Path;

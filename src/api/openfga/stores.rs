@@ -60,7 +60,7 @@ pub(super) async fn list(
     let most = convert::size(page_size);
     let after = convert::after(&continuation_token, StoreUlid::parse)?;
     let name = Some(name).filter(|name| !name.is_empty());
-    let listing = ListStores { after, name, most };
+    let listing = ListStores { after, name, limit: most };
     let stores = services.openfga.list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let continuation_token = convert::token(&stores, |store| store.ulid);
     let stores = stores.items.into_iter().map(from_store).collect();

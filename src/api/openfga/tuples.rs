@@ -134,7 +134,7 @@ pub(super) async fn read(
     let filter = to_filter(tuple_key)?;
     note_what(|| summary::read(&filter));
     binding.require_named(filter.resource_type.as_ref()).map_err(from_error)?;
-    let read = Read { consistency, filter, cursor: continuation_token, most: convert::size(page_size) };
+    let read = Read { consistency, filter, cursor: continuation_token, limit: convert::size(page_size) };
     let page = services.openfga.read(call, read).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let tuples = page
         .items
@@ -156,7 +156,7 @@ pub(super) async fn read_changes(
         // A token already says where to continue.
         start: start_time.filter(|_| continuation_token.is_empty()).map(to_start).transpose()?.flatten(),
         cursor: continuation_token,
-        most: convert::size(page_size),
+        limit: convert::size(page_size),
     };
     binding.require_named(follow.object_type.as_ref()).map_err(from_error)?;
     let page = services.openfga.read_changes(call, follow).await;

@@ -71,7 +71,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
     let mut consistency = args.consistency.to_wire()?;
     let (mut input, size) = input_file::open(&args.file)?;
     // Ignore an error: reading the lines reports it.
-    let kind = input.fill_buf().ok().and_then(|head| FileKind::of(&String::from_utf8_lossy(head)));
+    let kind = input.fill_buf().ok().and_then(|head| FileKind::from_text(&String::from_utf8_lossy(head)));
     if let Some(other @ (FileKind::Schema | FileKind::Validation | FileKind::Json)) = kind {
         return Err(input_file::misplaced(other, &args.file, "a list of checks"));
     }

@@ -50,7 +50,7 @@ impl BackupServer {
         let log_time = state.applied.cluster_time;
         let applied = watch::channel(state.applied).1;
         let removed = watch::channel(false).1;
-        let changes = ReplicaChanges::of(Arc::clone(&state.store) as _, applied, removed);
+        let changes = ReplicaChanges::from_store(Arc::clone(&state.store) as _, applied, removed);
         let services = Arc::new(Services::new(ServiceLimits {
             concurrent_evaluations: EVALUATIONS,
             evaluation_wait: REQUEST_TIMEOUT,

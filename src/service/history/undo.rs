@@ -147,7 +147,7 @@ impl HistoryService {
                 let views = Arc::clone(self.backend.views()?);
                 let plan = move || {
                     let _kept = before;
-                    let sources = quorate_raft::sources(views.ledger(), call.store)?;
+                    let sources = quorate_raft::sources(views.key_values(), call.store)?;
                     UndoPlanner::new(&read_context, range, sources)?.plan(&*changes, from)
                 };
                 let (answer, undo) = self.backend.pool.run(call.deadline, plan).await?;

@@ -39,7 +39,7 @@ pub struct ReadChanges {
     /// The position to continue at; empty to begin.
     pub cursor: String,
     /// The most changes to return.
-    pub most: usize,
+    pub limit: usize,
 }
 
 /// A relationship that was written or deleted.
@@ -58,7 +58,7 @@ struct Changelog {
     source: Arc<dyn ChangeSource>,
     store: StoreId,
     object_type: Option<TypeName>,
-    most: usize,
+    limit: usize,
     /// The entry that created the store.
     begin: Revision,
     created_at: TimestampMs,
@@ -90,7 +90,7 @@ impl OpenfgaService {
     /// Returns changes, and the cursor to continue with. At the end, the cursor stays valid and leads to later changes.
     pub fn read_changes(&self, call: Call, asked: ReadChanges) -> BoxFuture<'_, Result<Page<Change>, OpenfgaError>> {
         Box::pin(async move {
-            let ReadChanges { object_type, start, cursor, most } = asked;
+            let ReadChanges { object_type, start, cursor, limit } = asked;
             let of_type = object_type.as_ref().map(TypeName::as_str);
             let lineage = self.backend.lineage()?;
             let digest = Digest::new(call.store, PagedRead::Changes { object_type: of_type });
@@ -122,7 +122,7 @@ impl OpenfgaService {
                 source: self.backend.changes()?,
                 store: call.store,
                 object_type,
-                most,
+                limit,
                 begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
                 created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
             };
@@ -213,7 +213,7 @@ impl Changelog {
         cancel_token: &CancelToken,
     ) -> Result<ChangeBatch, Error> {
         let filter = TupleFilter { resource_type: self.object_type.clone(), ..TupleFilter::default() };
-        let (rows, more) = rows(read_context, &filter, after, self.most, cancel_token)?;
+        let (rows, more) = rows(read_context, &filter, after, self.limit, cancel_token)?;
         let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
         let written = |row: TupleRow| {
             let at = write_time(read_context, &row, self.created_at)?;
@@ -264,7 +264,7 @@ impl Changelog {
                 let is_late = start.is_none_or(|start| known.or_else(next).is_none_or(|time| time >= start));
                 time = known.unwrap_or_else(|| time.max(start.filter(|_| is_late).unwrap_or_default()));
                 for update in record.updates.iter().skip(usize::try_from(place.reported).unwrap_or(usize::MAX)) {
-                    if items.len() == self.most {
+                    if items.len() == self.limit {
                         return Ok(batch(items, place));
                     }
                     place.reported += 1;

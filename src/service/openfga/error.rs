@@ -49,12 +49,12 @@ pub enum OpenfgaError {
     #[error("{0}")]
     TooComplex(String),
     /// The request has too many of something.
-    #[error("The number of {what} exceeds the allowed limit of {most}")]
+    #[error("The number of {what} exceeds the allowed limit of {limit}")]
     TooMany {
         /// The kind of items.
         what: &'static str,
         /// The limit.
-        most: usize,
+        limit: usize,
     },
     /// A write without anything to write.
     #[error("Invalid input. Make sure you provide at least one write, or at least one delete")]

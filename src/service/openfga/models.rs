@@ -95,12 +95,12 @@ impl OpenfgaService {
         })
     }
 
-    /// Lists at most `most` models from the newest to the oldest, beginning after `after` if there is one.
+    /// Lists at most `limit` models from the newest to the oldest, beginning after `after` if there is one.
     pub fn list_models(
         &self,
         call: Call,
         after: Option<ModelUlid>,
-        most: usize,
+        limit: usize,
     ) -> BoxFuture<'_, Result<ListPage<StoredModel>, OpenfgaError>> {
         Box::pin(async move {
             let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
@@ -114,7 +114,7 @@ impl OpenfgaService {
                 };
                 let mut items = Vec::new();
                 let mut bytes = 0;
-                while items.len() < most && bytes < LISTED_BYTES {
+                while items.len() < limit && bytes < LISTED_BYTES {
                     let Some(next) = view.metadata().models().list(before, 1)?.pop() else {
                         return Ok(Some(ListPage { items, more: false }));
                     };

@@ -27,7 +27,7 @@ pub struct Read {
     /// The position to continue at; empty to begin.
     pub cursor: String,
     /// The most relationships to return.
-    pub most: usize,
+    pub limit: usize,
 }
 
 impl OpenfgaService {
@@ -35,7 +35,7 @@ impl OpenfgaService {
     /// the first, or the latest state once that one has expired from history.
     pub fn read(&self, call: Call, read: Read) -> BoxFuture<'_, Result<Page<(Tuple, TimestampMs)>, OpenfgaError>> {
         Box::pin(async move {
-            let Read { consistency, filter, cursor, most } = read;
+            let Read { consistency, filter, cursor, limit } = read;
             let digest = Digest::new(call.store, PagedRead::Export { filter: Some(&filter) });
             let (read_context, after) = match cursor.as_str() {
                 "" => {
@@ -59,7 +59,7 @@ impl OpenfgaService {
             let zookie = read_context.zookie;
             let created_at = self.created_at(call.store)?;
             let look = move |cancel_token: &CancelToken| {
-                let (rows, more) = rows(&read_context, &filter, after, most, cancel_token)?;
+                let (rows, more) = rows(&read_context, &filter, after, limit, cancel_token)?;
                 let last = rows.last().map(|row| row.tuple.key.clone()).filter(|_| more);
                 let dated = |row: TupleRow| Ok::<_, Error>((write_time(&read_context, &row, created_at)?, row.tuple));
                 let items = rows.into_iter().map(|row| dated(row).map(|(time, tuple)| (tuple, time)));
@@ -88,12 +88,12 @@ pub(super) fn write_time(
     Ok(read_context.view.metadata().write_time(&row.tuple.key, row.written_at)?.unwrap_or(created_at))
 }
 
-/// At most `most` rows after `after` that match and have not expired, and whether there are more.
+/// At most `limit` rows after `after` that match and have not expired, and whether there are more.
 pub(crate) fn rows(
     read_context: &ReadContext,
     filter: &TupleFilter,
     mut after: Option<TupleKey>,
-    most: usize,
+    limit: usize,
     cancel_token: &CancelToken,
 ) -> Result<(Vec<TupleRow>, bool), Error> {
     let mut rows: Vec<TupleRow> = Vec::new();
@@ -102,11 +102,11 @@ pub(crate) fn rows(
             if !row.tuple.qualifiers.expired(read_context.now) {
                 rows.push(row);
             }
-            if rows.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if rows.len() > limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        if rows.len() > most || passed.is_none() {
-            let more = rows.len() > most;
-            rows.truncate(most);
+        if rows.len() > limit || passed.is_none() {
+            let more = rows.len() > limit;
+            rows.truncate(limit);
             return Ok((rows, more));
         }
         if !cancel_token.waits() {

@@ -41,7 +41,7 @@ pub struct ListStores {
     /// Only stores with this display name.
     pub name: Option<String>,
     /// The most stores to return.
-    pub most: usize,
+    pub limit: usize,
 }
 
 impl From<StoreRecord> for Store {
@@ -106,7 +106,7 @@ impl OpenfgaService {
             let views = Arc::clone(self.backend.views()?);
             views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
             let look = move |cancel_token: &CancelToken| {
-                let ListStores { mut after, name, most } = list;
+                let ListStores { mut after, name, limit } = list;
                 let is_meant = |store: &StoreRecord| {
                     let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
                     store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
@@ -117,9 +117,9 @@ impl OpenfgaService {
                     let is_last = part.len() < AT_ONCE;
                     after = part.last().map(|store| store.ulid);
                     items.extend(part.into_iter().filter(is_meant).map(Store::from));
-                    if items.len() > most || is_last {
-                        let more = items.len() > most;
-                        items.truncate(most);
+                    if items.len() > limit || is_last {
+                        let more = items.len() > limit;
+                        items.truncate(limit);
                         return Ok(ListPage { items, more });
                     }
                 }

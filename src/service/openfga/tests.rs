@@ -102,8 +102,8 @@ impl World {
         self.ask(text, QueryOptions::default()).await
     }
 
-    async fn changes(&self, cursor: &str, most: usize) -> Page<Change> {
-        let asked = ReadChanges { cursor: cursor.to_owned(), most, ..ReadChanges::default() };
+    async fn changes(&self, cursor: &str, limit: usize) -> Page<Change> {
+        let asked = ReadChanges { cursor: cursor.to_owned(), limit, ..ReadChanges::default() };
         self.fga().read_changes(self.call, asked).await.unwrap()
     }
 }
@@ -131,7 +131,7 @@ async fn a_write_says_what_is_to_be_there() {
     let many: Vec<String> = (0..=100).map(|at| format!("doc:{at}#viewer@user:anne")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let refused = world.change(&[], &many, true).await;
-    assert_eq!(refused, Err(OpenfgaError::TooMany { what: "write operations", most: 100 }));
+    assert_eq!(refused, Err(OpenfgaError::TooMany { what: "write operations", limit: 100 }));
     let twice = world.change(&[many[0]], &many, true).await;
     assert_eq!(twice, Err(OpenfgaError::DuplicateTuple(key(many[0]))));
     let failed = |result: Result<(), OpenfgaError>, word: &str| match result {
@@ -209,7 +209,7 @@ async fn a_question_names_a_model_or_takes_the_latest_on_any_node() {
     let unknown = ModelUlid::from_bytes([1; 16]);
     assert_eq!(world.ask("doc:1#viewer@user:a", named(unknown)).await, Err(OpenfgaError::ModelNotFound(unknown)));
 
-    let list = |after, most| world.fga().list_models(world.call, after, most);
+    let list = |after, limit| world.fga().list_models(world.call, after, limit);
     let all = list(None, 9).await.unwrap();
     let first = list(None, 1).await.unwrap();
     let ids = |listed: &ListPage<quorate_storage::store::StoredModel>| {
@@ -378,12 +378,12 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
     }
     let page = world.changes("", 9).await;
     assert!(page.items.iter().all(|change| change.at.0 > 0));
-    let of_type = ReadChanges { object_type: TypeName::kept("group").ok(), most: 9, ..ReadChanges::default() };
+    let of_type = ReadChanges { object_type: TypeName::kept("group").ok(), limit: 9, ..ReadChanges::default() };
     assert_eq!(told(&world.fga().read_changes(world.call, of_type.clone()).await.unwrap()), all[2..3]);
     let of_group = world.fga().read_changes(world.call, of_type.clone()).await.unwrap().cursor;
     let other = ReadChanges { cursor: page.cursor.clone(), ..of_type };
     assert_eq!(world.fga().read_changes(world.call, other).await, Err(OpenfgaError::CursorOfAnotherType));
-    let after = |cursor: &str| ReadChanges { cursor: cursor.to_owned(), most: 9, ..ReadChanges::default() };
+    let after = |cursor: &str| ReadChanges { cursor: cursor.to_owned(), limit: 9, ..ReadChanges::default() };
     assert_eq!(world.fga().read_changes(world.call, after(&of_group)).await, Err(OpenfgaError::CursorOfAnotherType));
     let elsewhere = world.fga().create_store(call(), "Other".to_owned(), None).await.unwrap();
     let elsewhere = Call { store: elsewhere.id, ..world.call };
@@ -393,7 +393,7 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
 
     // A write with metadata of its own has no time, but nobody who asks for what is new may miss it.
     let start = page.items.last().map(|change| TimestampMs(change.at.0 + 1));
-    let since = || world.fga().read_changes(world.call, ReadChanges { start, most: 9, ..ReadChanges::default() });
+    let since = || world.fga().read_changes(world.call, ReadChanges { start, limit: 9, ..ReadChanges::default() });
     assert_eq!(told(&since().await.unwrap()), Vec::<String>::new());
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: tuple("doc:9#viewer@user:z") };
     let write = WriteTuples { updates: vec![update], metadata_json: "{\"by\":1}".into(), ..WriteTuples::default() };
@@ -406,7 +406,7 @@ async fn changes_are_told_without_gaps_from_whenever_on() {
     let now = world.node.applied();
     world.node.apply(CommandBody::AdvanceWatermark { oldest: now });
     let one = world.changes("", 2).await;
-    let gone = ReadChanges { cursor: first.cursor, most: 9, ..ReadChanges::default() };
+    let gone = ReadChanges { cursor: first.cursor, limit: 9, ..ReadChanges::default() };
     assert_eq!(world.fga().read_changes(world.call, gone).await, Err(OpenfgaError::CursorExpired));
     world.write(&["doc:0#viewer@user:d"]).await;
     let two = world.changes(&one.cursor, 2).await;
@@ -423,7 +423,7 @@ async fn changes_since_a_time_are_all_there_or_refused() {
     let world = World::new(MODEL).await;
     world.node.raise(FeatureLevel::WRITE_TIMES);
     let since = |start: u64| {
-        let asked = ReadChanges { start: Some(TimestampMs(start)), most: 9, ..ReadChanges::default() };
+        let asked = ReadChanges { start: Some(TimestampMs(start)), limit: 9, ..ReadChanges::default() };
         world.fga().read_changes(world.call, asked)
     };
     let mut times = Vec::new();
@@ -464,7 +464,7 @@ async fn a_tuple_keeps_the_time_of_its_write() {
     let write = WriteTuples { updates: vec![update], metadata_json: "{\"by\":1}".into(), ..WriteTuples::default() };
     world.services.tuples.write_tuples(world.call, write).await.unwrap();
     let read = async || {
-        let read = Read { consistency: CONSISTENCY, filter: TupleFilter::default(), cursor: String::new(), most: 9 };
+        let read = Read { consistency: CONSISTENCY, filter: TupleFilter::default(), cursor: String::new(), limit: 9 };
         world.fga().read(world.call, read).await.unwrap().items.into_iter().map(|(_, at)| at.0).collect::<Vec<_>>()
     };
     let first = read().await;
@@ -497,9 +497,9 @@ async fn a_write_through_another_api_has_its_time_and_may_be_repeated() {
 async fn a_read_goes_on_where_it_stopped() {
     let world = World::new(MODEL).await;
     world.write(&["doc:1#viewer@user:a", "doc:1#viewer@user:b", "doc:2#viewer@user:a", "group:x#member@user:a"]).await;
-    let read = |cursor: String, most| {
+    let read = |cursor: String, limit| {
         let filter = TupleFilter { resource_type: TypeName::kept("doc").ok(), ..TupleFilter::default() };
-        world.fga().read(world.call, Read { consistency: CONSISTENCY, filter, cursor, most })
+        world.fga().read(world.call, Read { consistency: CONSISTENCY, filter, cursor, limit })
     };
     let one = read(String::new(), 2).await.unwrap();
     world.write(&["doc:1#viewer@user:c"]).await;
@@ -520,8 +520,8 @@ async fn stores_and_assertions_are_kept_apart() {
     for name in ["Acme & Co", "plain", "plain"] {
         fga.create_store(call(), name.to_owned(), None).await.unwrap();
     }
-    let list = |name: Option<&str>, after, most| {
-        fga.list_stores(call(), ListStores { name: name.map(str::to_owned), after, most })
+    let list = |name: Option<&str>, after, limit| {
+        fga.list_stores(call(), ListStores { name: name.map(str::to_owned), after, limit })
     };
     let all = list(None, None, 9).await.unwrap();
     let mut names: Vec<&str> = all.items.iter().map(|store| store.name.as_str()).collect();

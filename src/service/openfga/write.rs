@@ -154,7 +154,7 @@ fn check_size(write: &Write) -> Result<(), OpenfgaError> {
     if let Some(twice) = keys.find(|key| !seen.insert(*key)) {
         return Err(OpenfgaError::DuplicateTuple(twice.clone()));
     }
-    if seen.len() > TUPLES { Err(OpenfgaError::TooMany { what: "write operations", most: TUPLES }) } else { Ok(()) }
+    if seen.len() > TUPLES { Err(OpenfgaError::TooMany { what: "write operations", limit: TUPLES }) } else { Ok(()) }
 }
 
 fn refused(refusal: &OpenfgaRefusal) -> OpenfgaError {

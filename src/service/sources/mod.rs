@@ -100,7 +100,7 @@ impl SourceService {
         self.backend.read_context(call, requirement).await?;
         let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
-        let find = move || Ok(quorate_raft::find_source(views.ledger(), call.store, &name)?);
+        let find = move || Ok(quorate_raft::find_source(views.key_values(), call.store, &name)?);
         self.backend.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
     }
 
@@ -143,7 +143,7 @@ impl SourceService {
             self.require_sources(call).await?;
             self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
-            let list = move || Ok(quorate_raft::sources(views.ledger(), call.store)?);
+            let list = move || Ok(quorate_raft::sources(views.key_values(), call.store)?);
             let mut found = self.backend.pool.run(call.deadline, list).await?;
             if let Some(only) = only {
                 found.retain(|(name, _)| *name == only);

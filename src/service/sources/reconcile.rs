@@ -347,7 +347,7 @@ impl SourceService {
         let find = move || {
             let from = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
-                    let place = (views.ledger(), call.store, state.number);
+                    let place = (views.key_values(), call.store, state.number);
                     let after = after.as_ref().map(RowName::as_str);
                     let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };

@@ -114,7 +114,7 @@ impl SourceService {
         let look = move || {
             let schemas = ActiveSchemas::from_read_context(&read_context)?;
             let mut tried = RetryBatch { revision: schemas.revision, all: true, ..RetryBatch::default() };
-            let key_values = views.ledger();
+            let key_values = views.key_values();
             let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
             let mut relationships = 0;
             for name in quorate_raft::unapplied_rows((key_values, call.store, number), None, max_allowed)? {
@@ -155,13 +155,13 @@ impl SourceService {
         let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
         let until = if by_age { views.log_time().0.saturating_sub(limits::DELETED_ROW_MS) } else { u64::MAX };
         let find = move || {
-            let Some(state) = quorate_raft::find_source(views.ledger(), call.store, &name)? else {
+            let Some(state) = quorate_raft::find_source(views.key_values(), call.store, &name)? else {
                 return Ok(Vec::new());
             };
-            let place = (views.ledger(), call.store, state.number);
+            let place = (views.key_values(), call.store, state.number);
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
             for name in quorate_raft::tombstones(place, TimestampMs(until), 1)? {
-                let row = quorate_raft::find_row(views.ledger(), call.store, state.number, &name)?;
+                let row = quorate_raft::find_row(views.key_values(), call.store, state.number, &name)?;
                 if !by_age && row.is_some_and(|row| !state.is_settled(&row)) {
                     return Ok(Vec::new());
                 }

@@ -111,7 +111,8 @@ impl SourceService {
             let read = move || {
                 let mut gave = HashMap::default();
                 for (place, name) in names.iter().enumerate() {
-                    let state = quorate_raft::find_row(views.ledger(), call.store, number, name)?.map(|row| row.state);
+                    let state =
+                        quorate_raft::find_row(views.key_values(), call.store, number, name)?.map(|row| row.state);
                     if let Some(RowState::Applied(tuples) | RowState::Unaccepted { tuples, .. }) = state {
                         gave.extend(tuples.into_iter().map(|tuple| (tuple.key, place)));
                     }

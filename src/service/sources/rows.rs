@@ -53,7 +53,7 @@ impl SourceService {
             let views = Arc::clone(self.backend.views()?);
             let read = move || {
                 let SourceState { number, position, .. } = state;
-                let place = (views.ledger(), call.store, number);
+                let place = (views.key_values(), call.store, number);
                 let (rows, more) = if !request.named.is_empty() {
                     (named(place, &request.named)?, false)
                 } else if request.only_unapplied {

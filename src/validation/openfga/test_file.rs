@@ -340,11 +340,15 @@ mod tests {
     #[test]
     fn tuple_files_may_repeat_each_other() {
         let tuple = "- {user: 'user:a', relation: r, object: 'doc:1'}";
-        let files = SentFiles::of(&[("a.yaml", tuple), ("b.yaml", tuple), ("empty.yaml", "# later\n")]);
+        let files = SentFiles::from_files(&[("a.yaml", tuple), ("b.yaml", tuple), ("empty.yaml", "# later\n")]);
         let parse = |tuples: &str| {
             let model =
                 "model: |\n  model\n    schema 1.1\n  type user\n  type doc\n    relations\n      define r: [user]\n";
-            TestFile::parse(&Environment::of(&files), Path::new("store.fga.yaml"), &format!("{model}{tuples}\n"))
+            TestFile::parse(
+                &Environment::from_files(&files),
+                Path::new("store.fga.yaml"),
+                &format!("{model}{tuples}\n"),
+            )
         };
         let count = |tuples: &str| parse(tuples).expect(tuples).tuples.len();
         assert_eq!((count("tuple_files: [a.yaml, ./b.yaml]"), count(&format!("tuples:\n{tuple}\n{tuple}"))), (1, 2));
@@ -358,7 +362,7 @@ mod tests {
         bolero::check!().for_each(|bytes: &[u8]| {
             let text = String::from_utf8_lossy(bytes);
             if let Err(problem) =
-                TestFile::parse(&Environment::of(&SentFiles::default()), Path::new("store.fga.yaml"), &text)
+                TestFile::parse(&Environment::from_files(&SentFiles::default()), Path::new("store.fga.yaml"), &text)
             {
                 let lines = text.split(['\n', '\r']).count() + 1;
                 assert!(problem.line.is_none_or(|line| (1..=lines).contains(&line)), "{problem:?}");

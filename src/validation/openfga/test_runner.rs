@@ -190,7 +190,7 @@ tests:
 ";
 
     fn all_problems(text: &str) -> Vec<ValidationProblem> {
-        validate(&Environment::of(&SentFiles::default()), Path::new("store.fga.yaml"), text).problems
+        validate(&Environment::from_files(&SentFiles::default()), Path::new("store.fga.yaml"), text).problems
     }
 
     /// Returns the lines and messages of the problems; empty if all tests pass.

@@ -1,4 +1,4 @@
-//! A schema and relationships in memory, and what they say.
+//! A schema and relationships in memory, the answers that they give, and the relations of objects that questions name.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -129,8 +129,6 @@ impl SandboxData<'_> {
         found.into_iter().collect::<Result<_, _>>().map_err(broken)
     }
 }
-
-// Relations and permissions of objects.
 
 /// A relation or permission of an object; a *place* in this folder.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,4 +1,5 @@
-//! Finds the members of a relation or permission, and the relationships that make them members.
+//! Finds the members of a relation or permission, and the relationships that make them members. Candidates are all
+//! subjects that the relationships below it name.
 
 use std::collections::{BTreeSet, HashSet};
 

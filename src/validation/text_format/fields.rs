@@ -109,20 +109,34 @@ impl RelationshipField {
     }
 }
 
+/// Why the given parts are no relationship.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FieldError {
+    /// The field with this name has two values.
+    #[error("{0} is given twice")]
+    Repeated(&'static str),
+    /// The first field is a part of what the second one gives.
+    #[error("{0} and {1} mean the same; keep one of them")]
+    Redundant(&'static str, &'static str),
+    /// A value is missing or malformed, for this reason.
+    #[error("{0}")]
+    Invalid(String),
+}
+
 /// The given parts of one relationship.
 #[derive(Debug, Default)]
 pub struct FieldValues([Option<String>; COUNT]);
 
 impl FieldValues {
     /// Adds a part. Ignores an empty value.
-    pub fn add(&mut self, part: RelationshipField, value: &str) -> Result<(), String> {
+    pub fn add(&mut self, part: RelationshipField, value: &str) -> Result<(), FieldError> {
         let value = value.trim();
         if value.is_empty() {
             return Ok(());
         }
         match self.0[part as usize].replace(value.to_owned()) {
             None => Ok(()),
-            Some(_) => Err(format!("{} is given twice", NAMES[part as usize].1[0])),
+            Some(_) => Err(FieldError::Repeated(NAMES[part as usize].1[0])),
         }
     }
 
@@ -136,12 +150,15 @@ impl FieldValues {
     }
 
     /// Combines the parts into a relationship. Fails if a part is left over: ignoring a condition would grant too much.
-    pub fn into_tuple(mut self, dates: Option<DateOrder>) -> Result<Tuple, String> {
+    pub fn into_tuple(mut self, dates: Option<DateOrder>) -> Result<Tuple, FieldError> {
         let whole = self.take(RelationshipField::Relationship);
         let is_whole = whole.is_some();
         let tuple = match whole {
-            Some(text) => parse_tuple(&text).map_err(|error| error.to_string())?,
-            None => Tuple { key: self.key()?, qualifiers: self.qualifiers(dates)? },
+            Some(text) => parse_tuple(&text).map_err(|error| FieldError::Invalid(error.to_string()))?,
+            None => Tuple {
+                key: self.key().map_err(FieldError::Invalid)?,
+                qualifiers: self.qualifiers(dates).map_err(FieldError::Invalid)?,
+            },
         };
         let Some((_, (part, names))) = self.0.iter().zip(NAMES).find(|(value, _)| value.is_some()) else {
             return Ok(tuple);
@@ -151,7 +168,7 @@ impl FieldValues {
             RelationshipField::ResourceType | RelationshipField::ResourceId => "resource",
             _ => "subject",
         };
-        Err(format!("{} and {other} mean the same; keep one of them", names[0]))
+        Err(FieldError::Redundant(names[0], other))
     }
 
     fn key(&mut self) -> Result<TupleKey, String> {
@@ -236,9 +253,11 @@ mod tests {
     fn read(parts: &[(&str, &str)]) -> Result<String, String> {
         let mut all = FieldValues::default();
         for (name, value) in parts {
-            all.add(RelationshipField::named(&plain(name)).expect(name), value)?;
+            all.add(RelationshipField::named(&plain(name)).expect(name), value).map_err(|error| error.to_string())?;
         }
-        all.into_tuple(None).map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
+        all.into_tuple(None)
+            .map_err(|error| error.to_string())
+            .map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
     }
 
     #[test]

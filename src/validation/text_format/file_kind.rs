@@ -25,15 +25,15 @@ pub const VALIDATION_NAMES: [&str; 5] = ["schema", "schemaFile", "relationships"
 
 impl FileKind {
     /// The kind of `text`, if its first significant line shows it.
-    pub fn of(text: &str) -> Option<Self> {
+    pub fn from_text(text: &str) -> Option<Self> {
         let mut finder = Finder::default();
         text.lines().find_map(|line| finder.look(line)).flatten()
     }
 
     /// The same, but a file named `*.zed` counts as a schema if the text shows nothing: its first word may be mistyped.
-    pub fn of_file(path: &Path, text: &str) -> Option<Self> {
+    pub fn from_file(path: &Path, text: &str) -> Option<Self> {
         let is_schema = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("zed"));
-        Self::of(text).or(is_schema.then_some(Self::Schema))
+        Self::from_text(text).or(is_schema.then_some(Self::Schema))
     }
 
     fn from_line(line: &str) -> Option<Self> {
@@ -128,9 +128,9 @@ mod tests {
             ("/* never closed\ndefinition user {}", None),
             ("", None),
         ] {
-            assert_eq!(FileKind::of(text), expected, "{text:?}");
+            assert_eq!(FileKind::from_text(text), expected, "{text:?}");
         }
-        assert_eq!(FileKind::of_file(Path::new("a.zed"), "defintion user {}"), Some(Schema));
-        assert_eq!(FileKind::of_file(Path::new("a.zed"), "schema: x"), Some(Validation));
+        assert_eq!(FileKind::from_file(Path::new("a.zed"), "defintion user {}"), Some(Schema));
+        assert_eq!(FileKind::from_file(Path::new("a.zed"), "schema: x"), Some(Validation));
     }
 }

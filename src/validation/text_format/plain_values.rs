@@ -2,7 +2,7 @@
 //!
 //! A text that is a valid id is never changed, so whatever was printed can be read again.
 
-use quorate_core::caveat::ValueType;
+use quorate_core::caveat::{ValueError, ValueType};
 use quorate_core::model::ObjectId;
 
 /// The length of the value in quotes that a subject begins with, including its type.
@@ -20,10 +20,10 @@ fn quoted(text: &str) -> Option<(String, usize)> {
 
 /// The id for a value in quotes, if `text` is one; the error says what is wrong with it.
 #[must_use]
-pub fn quoted_id(of: &str, text: &str) -> Option<Result<String, String>> {
+pub fn quoted_id(of: &str, text: &str) -> Option<Result<String, ValueError>> {
     let of = ValueType::of_name(of)?;
     let (plain, _) = quoted(text).filter(|(_, length)| *length == text.len())?;
-    Some(of.spell(&plain).map_err(|error| error.to_string()))
+    Some(of.spell(&plain))
 }
 
 /// The id for a value without quotes that is no valid id. What could be a separator in a file must stand in quotes.

@@ -131,7 +131,7 @@ impl<R: BufRead> Records for Table<R> {
                 return parts
                     .into_tuple(self.dates)
                     .map(|tuple| Some((line, tuple)))
-                    .map_err(|problem| LineError::Record { line, problem });
+                    .map_err(|error| LineError::Record { line, problem: error.to_string() });
             }
         }
     }
@@ -185,7 +185,7 @@ impl Columns {
                          again, and save the table"
                     ));
                 }
-                Some((_, Some(part))) => parts.add(*part, cell)?,
+                Some((_, Some(part))) => parts.add(*part, cell).map_err(|error| error.to_string())?,
                 Some((name, None)) if is_for_people(name) => {}
                 // Data frames are saved with the numbers of their rows.
                 Some((name, None)) if place == 0 && name.trim().is_empty() && is_number(cell) => {}

@@ -261,7 +261,7 @@ fn tuple(text: &[u8], line: u64, column: u64) -> Result<Tuple, String> {
     }
     let mut parts = FieldValues::default();
     read("", &value, &mut parts)?;
-    parts.into_tuple(None)
+    parts.into_tuple(None).map_err(|error| error.to_string())
 }
 
 /// Adds the fields of `value`, an object at `path`, to `parts`.
@@ -279,12 +279,14 @@ fn read(path: &str, value: &Value, parts: &mut FieldValues) -> Result<(), String
             }
             _ if ["readat", "afterresultcursor", "timestamp"].iter().any(|known| path.starts_with(known)) => {}
             (Value::Object(_), Some(RelationshipField::CaveatContext)) => {
-                parts.add(RelationshipField::CaveatContext, &value.to_string())?
+                parts.add(RelationshipField::CaveatContext, &value.to_string()).map_err(|error| error.to_string())?
             }
             (Value::Object(_), _) => read(&path, value, parts)?,
-            (Value::String(text), Some(part)) => parts.add(part, text)?,
+            (Value::String(text), Some(part)) => parts.add(part, text).map_err(|error| error.to_string())?,
             // Some sources write ids as numbers.
-            (Value::Number(number), Some(part)) if !number.is_f64() => parts.add(part, &number.to_string())?,
+            (Value::Number(number), Some(part)) if !number.is_f64() => {
+                parts.add(part, &number.to_string()).map_err(|error| error.to_string())?
+            }
             (Value::String(text), None) if text.is_empty() => {}
             (Value::Bool(_) | Value::Number(_) | Value::Array(_), Some(_)) => {
                 return Err(format!("{name:?} must be a string"));

@@ -102,7 +102,7 @@ fn read(path: &Path, context: &ContextArgs) -> Result<Vec<(u64, CheckBulkPermiss
     let (input, _) = input_file::open_bytes(path)?;
     let unusable = |problem: String| Failure::usage(format!("cannot use {}: {problem}", path.display()));
     let text = text_file::read_from(input, MAX_BYTES).map_err(|problem| unusable(problem.into()))?;
-    match FileKind::of(&text) {
+    match FileKind::from_text(&text) {
         Some(FileKind::Validation) => {
             let checks = validation::checks_of(&text).map_err(|problem| unusable(problem.in_words()))?;
             let item = |(line, item): (usize, crate::engine::CheckItem)| {

@@ -125,7 +125,7 @@ impl TestStore {
         // Never 0, which stands for "none". Random, so that a zookie of one store is not valid for another.
         let lineage = rand::random::<u64>().max(1);
         let never_removed = watch::Sender::new(false).subscribe();
-        let changes = ReplicaChanges::of(Arc::clone(&tuples) as _, applied.clone(), never_removed);
+        let changes = ReplicaChanges::from_store(Arc::clone(&tuples) as _, applied.clone(), never_removed);
         let store = Arc::new(Self { tuples, log: Arc::clone(&log), applied, lineage });
         services.attach(Arc::clone(&store) as _, log, Arc::new(changes));
         services.set_ready(true);
@@ -182,7 +182,7 @@ impl ViewSource for TestStore {
         &*self.tuples
     }
 
-    fn ledger(&self) -> &dyn KeyValues {
+    fn key_values(&self) -> &dyn KeyValues {
         &*self.tuples
     }
 
