@@ -1,5 +1,8 @@
 //! The freshness that a client asks for, and the requirement on a view that follows from it and from its zookie.
 
+use quorate_consistency::{Requirement, Zookie, ZookieError, ZookieOrigin};
+use quorate_core::model::{Error, ErrorCode, Revision};
+
 /// The freshness that a client asks for. The default is for requests that ask for none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Consistency {
@@ -66,8 +69,7 @@ pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use quorate_consistency::{Requirement, Zookie, ZookieError, ZookieOrigin};
-    use quorate_core::model::{Error, ErrorCode, Revision};
+    use quorate_core::model::StoreId;
 
     use super::*;
 

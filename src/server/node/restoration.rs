@@ -9,7 +9,6 @@ use quorate_runtime::security::KEY_USE_FILE;
 use quorate_tokens::ISSUER_KEYS_FOLDER;
 
 use super::identity::{DataDir, Identity, IdentityError, Origin, failed};
-use super::*;
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +90,7 @@ fn has_content(dir: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
 
     #[test]
     fn nothing_is_restored_over_what_is_there() {

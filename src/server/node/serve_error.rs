@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::identity::{DataDir, IdentityError};
-use super::secrets::{Secrets, SecretsError};
+use super::identity::IdentityError;
+use super::secrets::SecretsError;
 
 /// Why a node did not start, or stopped by itself.
 #[derive(Debug, thiserror::Error)]

@@ -23,6 +23,7 @@ use quorate_runtime::telemetry::METRICS;
 pub(crate) use read_context::{ReadContext, SchemaChoice};
 use tokio_util::sync::CancellationToken;
 
+use crate::Call;
 use crate::evaluation_pool::EvaluationPool;
 use crate::schema_cache::SchemaCache;
 use crate::stream_sender::StreamLimits;

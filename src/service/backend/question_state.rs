@@ -1,6 +1,18 @@
 //! The read context of a question about permissions. Later suspensions count in it, and so do the relationships that the
 //! client sends with the question, for this question alone.
 
+use std::sync::Arc;
+
+use quorate_consistency::{AnswerTypes, Requirement};
+use quorate_core::model::{Error, ErrorCode, Tuple, TupleKey};
+use quorate_core::schema::Schema;
+use quorate_raft::FeatureLevel;
+use quorate_runtime::request_attributes::with_decisions;
+use quorate_storage::store::Overlay;
+
+use super::{Backend, ReadContext};
+use crate::{Call, Consistency};
+
 /// The state that a question about permissions is asked in.
 #[derive(Debug, Clone, Copy)]
 pub struct QuestionState<'a> {
@@ -96,20 +108,11 @@ fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use quorate_consistency::{AnswerTypes, Requirement};
     use quorate_core::caveat::CaveatContext;
-    use quorate_core::model::{Error, ErrorCode, Tuple, TupleKey};
-    use quorate_core::schema::Schema;
-    use quorate_raft::FeatureLevel;
-    use quorate_runtime::request_attributes::with_decisions;
-    use quorate_storage::store::Overlay;
+    use quorate_core::model::{Decision, TypeName, UpdateKind};
 
     use super::*;
-    use super::{Backend, ReadContext};
     use crate::testing::{SCHEMA, TestNode, call, key, update};
-    use crate::{Call, Consistency};
     use crate::{CheckItem, Explain, LookupResources, ResourceQuestion, Services, WriteTuples};
 
     fn tuples(texts: &[&str]) -> Vec<Tuple> {

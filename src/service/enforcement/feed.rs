@@ -167,7 +167,7 @@ pub(super) struct PointFeed {
     /// The registration that it uses on this connection.
     pub(super) connected: watch::Receiver<Option<Arc<PointConnection>>>,
     pub(super) changes: Arc<dyn ChangeSource>,
-    views: Arc<dyn ViewSource>,
+    pub(super) views: Arc<dyn ViewSource>,
     /// The revision of the modes that were sent last.
     modes: Revision,
     /// The revision of the floors that were sent last.

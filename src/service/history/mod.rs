@@ -1,13 +1,16 @@
 //! The history of a store: who wrote what and why, and taking a write back.
 
 mod log;
-
 #[cfg(test)]
 mod tests;
 mod undo;
 
+use std::sync::Arc;
+
 pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use undo::{Undo, UndoAnswer, UndoResult};
+
+use crate::backend::Backend;
 
 /// Shows who wrote which relationship, and takes writes back.
 pub struct HistoryService {

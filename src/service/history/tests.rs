@@ -15,6 +15,7 @@ use super::*;
 use crate::testing::{TestNode, call, key, update};
 use crate::{
     Call, CheckItem, Consistency, Explain, LookupSubjects, Past, ReadTuples, Services, SubjectQuestion, WriteTuples,
+    with_author,
 };
 
 const SCHEMA: &str = "use expiration

@@ -8,6 +8,7 @@ use quorate_core::engine::{CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error, ModelUlid, Rollout, Tuple, TupleKey, TypeName};
 use quorate_runtime::telemetry::METRICS;
 
+use super::error::NOT_EVALUATED;
 use super::model_context::ModelContext;
 use super::{CheckQuery, ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
 use crate::check::decision_log;

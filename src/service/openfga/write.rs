@@ -12,7 +12,7 @@ use quorate_core::model::{
 };
 use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
 
-use super::error::shown;
+use super::error::{FAILED, shown};
 use super::{OpenfgaError, OpenfgaService, validation};
 use crate::backend::{Precheck, keyed};
 use crate::request_digest::RepeatableWrite;

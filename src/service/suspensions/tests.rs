@@ -99,7 +99,8 @@ async fn a_later_page_is_refused() {
 async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named() {
     let (node, old) = TestNode::start();
     node.raise(FeatureLevel::WRITE_TIMES);
-    let refused = old.suspend(call(), false, users(&["tom"]), terms()).await.expect_err("the level is too low");
+    let refused =
+        old.suspensions.suspend(call(), false, users(&["tom"]), terms()).await.expect_err("the level is too low");
     assert!(refused.message.contains("suspensions need feature level 9, but the cluster is at 8"), "{refused}");
 
     let (_, services) = start().await;
