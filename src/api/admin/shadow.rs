@@ -104,7 +104,8 @@ impl SchemaShadowService for Shadows {
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let items = to_check_items(call.language, &items).map_err(to_status)?;
         require_checks(&binding, &items).map_err(to_status)?;
-        let compared = self.services.shadows.compare_checks(call, &consistency, other, items).await.map_err(to_status)?;
+        let compared =
+            self.services.shadows.compare_checks(call, &consistency, other, items).await.map_err(to_status)?;
         let differences =
             compared.differences.into_iter().map(|(at, difference)| from_difference(at, difference, recipient));
         Ok(Response::new(wire::CheckUnderSchemaResponse {

@@ -83,11 +83,11 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
     let listeners = usize::from(gateway.is_some()) + 1;
     let most = open_files::connections(CONNECTIONS, listeners, open_files::raise());
     let connections = ConnectionLimits { most, most_from_one: None };
-    let take = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
+    let start = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
         start_listener(bound, name, protocol, connections, &None)
     };
-    let grpc = start_listener(client, "client", Protocol::Http2)?;
-    let gateway = gateway.map(|bound| start_listener(bound, "gateway", Protocol::Http1)).transpose()?;
+    let grpc = start(client, "client", Protocol::Http2)?;
+    let gateway = gateway.map(|bound| start(bound, "gateway", Protocol::Http1)).transpose()?;
     let allowed_origins = server.allowed_origins;
     let listeners = Listeners {
         grpc,
