@@ -1,7 +1,7 @@
 //! Targets of audit lines: standard output, or a file of bounded size that other programs may move away.
 //!
 //! Invariant: the file contains a line whole or not at all, unless the system fails twice in a row. Then the next entry
-//! begins on a new line.
+//! begins on a new line. A rotation removes one old file at most, however often it fails.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -115,24 +115,36 @@ impl LineFile {
         })
     }
 
-    /// Renames the file and the older ones, and begins a new one.
+    /// Makes the file the newest of the old ones, and begins a new one.
+    ///
+    /// The writer repeats a failed rotation until it succeeds, so an attempt must not cost an old file each time. The
+    /// live file therefore moves first, to `PATH.0`, and old files move only to make room for that one.
     fn rotate(&mut self) -> io::Result<()> {
-        let aged = |age: u32| {
-            let mut name = self.path.clone().into_os_string();
-            name.push(format!(".{age}"));
-            PathBuf::from(name)
-        };
-        for age in (1..self.keep).rev() {
-            match fs::rename(aged(age), aged(age + 1)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
-        }
-        match self.keep {
-            0 => fs::remove_file(&self.path)?,
-            _ => fs::rename(&self.path, aged(1))?,
+        if self.keep == 0 {
+            fs::remove_file(&self.path)?;
+        } else {
+            // Finishes a rotation that failed, or whose process was killed.
+            self.shift_old_files()?;
+            fs::rename(&self.path, self.old_file(0))?;
+            self.shift_old_files()?;
         }
         self.reopen()
+    }
+
+    /// Adds one to the numbers of the old files, from `PATH.0` up to the first free number. Without a free number, the
+    /// oldest file is replaced. Does nothing if there is no `PATH.0`.
+    fn shift_old_files(&self) -> io::Result<()> {
+        let is_free = |number: &u32| {
+            fs::symlink_metadata(self.old_file(*number)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        };
+        let free = (0..self.keep).find(is_free).unwrap_or(self.keep);
+        (0..free).rev().try_for_each(|number| fs::rename(self.old_file(number), self.old_file(number + 1)))
+    }
+
+    fn old_file(&self, number: u32) -> PathBuf {
+        let mut name = self.path.clone().into_os_string();
+        name.push(format!(".{number}"));
+        name.into()
     }
 
     fn reopen(&mut self) -> io::Result<()> {
@@ -196,6 +208,55 @@ mod tests {
         let mut alone = file(&path, 8, 0);
         alone.append(b"another line\n").expect("room");
         assert_eq!((text(&path), aged(1)), ("another line\n".into(), "line3\n".into()));
+    }
+
+    /// A full file with three old ones, whose texts are their numbers.
+    fn full_file(folder: &Path) -> LineFile {
+        let mut lines = file(&folder.join("audit.log"), 8, 3);
+        for number in 1..=3 {
+            fs::write(lines.old_file(number), number.to_string()).expect("writable");
+        }
+        lines.append(b"live\n").expect("room");
+        lines
+    }
+
+    fn old_texts(lines: &LineFile) -> [String; 4] {
+        [0, 1, 2, 3].map(|number| text(&lines.old_file(number)))
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_renamed_costs_no_old_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut lines = full_file(folder.path());
+        let moved = folder.path().join("moved");
+        fs::rename(&lines.path, &moved).expect("writable");
+        for _ in 0..5 {
+            lines.append(b"next\n").expect_err("nothing is at the path");
+        }
+        assert_eq!(old_texts(&lines), ["", "1", "2", "3"]);
+        fs::rename(&moved, &lines.path).expect("writable");
+        lines.append(b"next\n").expect("room");
+        assert_eq!(old_texts(&lines), ["", "live\n", "1", "2"]);
+    }
+
+    #[test]
+    fn a_rotation_that_failed_halfway_is_finished_by_the_next() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut lines = full_file(folder.path());
+        // A file cannot replace a folder.
+        let obstacle = lines.old_file(3);
+        fs::remove_file(&obstacle).and_then(|()| fs::create_dir(&obstacle)).expect("writable");
+        lines.append(b"next\n").expect_err("the old files cannot move");
+        // The writer opens the path again after each failure.
+        lines.reopen().and_then(|()| lines.append(b"next\n")).expect("the new file is empty");
+        for _ in 0..5 {
+            lines.reopen().and_then(|()| lines.append(b"last\n")).expect_err("the old files still cannot move");
+        }
+        assert_eq!(old_texts(&lines), ["live\n", "1", "2", ""]);
+        fs::remove_dir(&obstacle).expect("writable");
+        lines.append(b"last\n").expect("room");
+        assert_eq!(old_texts(&lines), ["", "next\n", "live\n", "1"]);
+        assert_eq!(text(&lines.path), "last\n");
     }
 
     #[test]
