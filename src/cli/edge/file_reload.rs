@@ -98,7 +98,8 @@ impl quorate_edge::Keyring for EdgeKeys {
     }
 
     fn ends_at_s(&self, key: &str) -> Option<u64> {
-        Some(self.admit(key, Scope::Read).ok()?.token?.ends_at_s)
+        // A token that has expired since its admission has ended; `None` would let its stream go on for ever.
+        self.admit(key, Scope::Read).map_or(Some(0), |holder| holder.token.map(|token| token.ends_at_s))
     }
 
     fn uses(&self) -> Option<ListKeyUseResponse> {

@@ -194,7 +194,7 @@ pub trait Keyring: Debug + Send + Sync {
         None
     }
 
-    /// When a key ends, in seconds since 1970, if it is a token.
+    /// When a key ends, in seconds since 1970, if it is a token. A token that is no longer valid has an end in the past.
     fn ends_at_s(&self, _key: &str) -> Option<u64> {
         None
     }

@@ -79,8 +79,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         match self.0.direct(&request) {
-            Some((mut checks, binding)) if binding.is_bound() => with_binding(binding, checks.call(request)).boxed(),
-            Some((mut checks, _)) => checks.call(request),
+            Some((mut checks, binding)) => with_binding(binding, checks.call(request)).boxed(),
             None => self.0.router.clone().call(request).map_ok(|answer| answer.map(Body::new)).boxed(),
         }
     }
@@ -94,6 +93,8 @@ mod tests {
     use http::HeaderValue;
     use quorate_core::model::{Error, ErrorCode};
     use quorate_core::schema::PointLimits;
+    use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+    use quorate_wire::authzed::v1::{CheckPermissionRequest, ObjectReference, SubjectReference};
     use tonic::service::Routes;
     use tower::ServiceExt as _;
 
@@ -155,6 +156,19 @@ mod tests {
             assert_eq!((status.to_str().expect("a number"), is_direct), expected, "{path} {key}");
             assert_eq!(ask(&router, path, key).await, (status, false), "{path} {key}");
         }
+        // A key without limits has a binding, too: the question gets as far as the edge, which has no state yet.
+        let object = |of: &str| Some(ObjectReference { object_type: of.to_owned(), object_id: "a".to_owned() });
+        let mut check = tonic::Request::new(CheckPermissionRequest {
+            resource: object("document"),
+            permission: "view".to_owned(),
+            subject: Some(SubjectReference { object: object("user"), optional_relation: String::new() }),
+            ..CheckPermissionRequest::default()
+        });
+        check.metadata_mut().insert("quorate-key", "key".parse().expect("plain"));
+        let mut client = PermissionsServiceClient::new(shortcut.clone());
+        let refused = client.check_permission(check).await.expect_err("the edge is loading");
+        assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused:?}");
+
         ring.is_withdrawn.store(true, Relaxed);
         assert_eq!(ask(&shortcut, CHECK, "key").await, (HeaderValue::from_static("16"), false));
     }

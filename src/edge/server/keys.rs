@@ -2,6 +2,8 @@
 //!
 //! Deciders are shared by all requests, and do not see their keys. So the binding of a key belongs to the task that
 //! serves its request, from the admission until the answer begins.
+//!
+//! Invariant: rights have no default. A task without a binding, such as one that was spawned for a call, is refused.
 
 use std::sync::Arc;
 
@@ -39,7 +41,8 @@ pub(super) fn with_binding<F: Future>(binding: KeyBinding, answer: F) -> impl Fu
 
 /// The binding of the key of the request that this task serves, if it admits this call.
 pub(super) fn binding_for(call: &str) -> Result<KeyBinding, Error> {
-    let binding = BINDING.try_with(KeyBinding::clone).unwrap_or_default();
+    const MESSAGE: &str = "the call was refused, because the edge lost track of its key; this is a bug";
+    let binding = BINDING.try_with(KeyBinding::clone).map_err(|_| Error::new(ErrorCode::Internal, MESSAGE))?;
     binding.require_call(call).map(|()| binding)
 }
 
@@ -109,7 +112,7 @@ impl Keys {
         let is_stream =
             request.uri().path().strip_prefix('/').is_some_and(|call| [RESOURCES, SUBJECTS].contains(&call));
         let (ring, key) = is_stream.then(|| self.of_ring(request.headers()))??;
-        ring.ends_at_s(key)
+        if self.is_fixed(key.as_bytes()) { None } else { ring.ends_at_s(key) }
     }
 
     /// Why a request is not admitted.
@@ -178,6 +181,30 @@ mod tests {
         fn edges(&self, _: &str) -> Result<(PointLimits, KeyBinding), Error> {
             Ok((PointLimits::default(), KeyBinding::default()))
         }
+
+        fn ends_at_s(&self, _: &str) -> Option<u64> {
+            Some(7)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_call_without_the_binding_of_its_key_is_refused() {
+        let document = TypeName::new("document").expect("valid");
+        let check = async move || require(CHECK, [&document]).map(drop).map_err(|error| error.code);
+        assert_eq!(with_binding(KeyBinding::default(), check()).await, Ok(()));
+        assert_eq!(check().await, Err(ErrorCode::Internal));
+        let in_another_task = async { tokio::spawn(async { binding_for(CHECK) }).await.expect("no panic") };
+        let refused = with_binding(KeyBinding::default(), in_another_task).await.expect_err("the task has no binding");
+        assert_eq!(refused.code, ErrorCode::Internal);
+    }
+
+    #[test]
+    fn only_streams_of_tokens_have_an_end() {
+        let keys = Keys::new(&["first".to_owned()], Some(Arc::new(Ring) as Arc<dyn Keyring>));
+        let end_s = |call: &str, key: &str| {
+            keys.stream_end_s(&http::Request::post(format!("/{call}")).header(&KEY, key).body(()).expect("valid"))
+        };
+        assert_eq!([end_s(RESOURCES, "third"), end_s(RESOURCES, "first"), end_s(CHECK, "third")], [Some(7), None, None]);
     }
 
     #[test]

@@ -78,7 +78,7 @@ mod tests {
     use http::HeaderMap;
     use quorate_core::caveat::CaveatContext;
     use quorate_core::engine::ResourceQuestion;
-    use quorate_core::model::{RelationName, SubjectRef, TypeName};
+    use quorate_core::model::{KeyBinding, RelationName, SubjectRef, TypeName};
     use quorate_gate::{Decide as _, FoundObjects, Freshness, QuestionContext};
     use quorate_wire::quorate::v1::Progress;
     use quorate_wire::quorate::v1::follow_response::Message;
@@ -86,6 +86,7 @@ mod tests {
     use super::*;
     use crate::edge::{Edge, Settings};
     use crate::server::gateway_decider::GatewayDecider;
+    use crate::server::keys::with_binding;
     use crate::testing::{Node, changes, progress, until};
 
     /// The documents that tom can view, one on each page.
@@ -97,9 +98,9 @@ mod tests {
         };
         let headers = HeaderMap::new();
         let asking = QuestionContext { freshness: Freshness::Fast, headers: &headers };
-        GatewayDecider(Arc::clone(&edge.shared))
-            .resources(question, CaveatContext::new(), Page { limit: Some(1), token }, &asking)
-            .await
+        let decider = GatewayDecider(Arc::clone(&edge.shared));
+        let page = decider.resources(question, CaveatContext::new(), Page { limit: Some(1), token }, &asking);
+        with_binding(KeyBinding::default(), page).await
     }
 
     async fn reach(edge: &Edge, index: u64) {

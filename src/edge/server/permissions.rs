@@ -304,6 +304,7 @@ impl PermissionsService for Permissions {
 mod tests {
     use std::time::Duration;
 
+    use quorate_core::model::KeyBinding;
     use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
     use tonic::Code;
 
@@ -325,7 +326,8 @@ mod tests {
                 subject: Some(SubjectReference { object: object("user"), optional_relation: String::new() }),
                 ..CheckPermissionRequest::default()
             };
-            let refused = permissions.check_permission(Request::new(request)).await.expect_err("it has no state");
+            let check = permissions.check_permission(Request::new(request));
+            let refused = keys::with_binding(KeyBinding::default(), check).await.expect_err("it has no state");
             assert_eq!(refused.code(), expected, "{resource_type}: {refused:?}");
         }
     }
