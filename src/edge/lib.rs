@@ -3,10 +3,8 @@
 //!
 //! A Rust service links this crate and gets answers without the network:
 //!
-//! ```text
-//! let edge = Edge::connect(Settings::new("orders", questions, ways))?;
-//! edge.ready().await;
-//! let allowed = edge.check(&item)?.decision == Decision::Allowed;
+//! ```no_run
+#![doc = include_str!("examples/in_process.rs")]
 //! ```
 //!
 //! `quorate edge run` is the same as a separate process, with the protocols of [`serve`].
