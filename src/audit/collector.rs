@@ -1,26 +1,28 @@
 //! Sends audit lines to an OpenTelemetry collector, by OTLP over gRPC. Each line is the body of one record.
 //!
 //! Lines are sent again until the collector accepts or rejects them. So it may get a line twice, if its answer is lost.
+//! OpenTelemetry's SDK drops records without saying which, so this file makes the call itself.
 
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use jiff::Timestamp;
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::collector::logs::v1::logs_service_client::LogsServiceClient;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, SeverityNumber};
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use percent_encoding::percent_decode_str;
 use quorate_core::text_encoding;
 use serde::Deserialize;
-use tonic::client::Grpc;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Status};
-use tonic_prost::ProstCodec;
 
-use crate::otlp::{self, AnyValue, ExportLogsServiceRequest, ExportLogsServiceResponse, KeyValue, LogRecord};
-use crate::writer::WriteError;
+use crate::error::WriteError;
 
 /// Time limit for the collector to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,9 +56,9 @@ impl CollectorOptions {
 /// A collector. The connection is made when it is needed.
 pub(crate) struct Collector {
     endpoint: Endpoint,
-    client: Option<Grpc<Channel>>,
+    client: Option<LogsServiceClient<Channel>>,
     metadata: MetadataMap,
-    resource: otlp::Resource,
+    resource: Resource,
 }
 
 impl Collector {
@@ -79,29 +81,25 @@ impl Collector {
         let invalid = || io::Error::other(format!("{name} is invalid; write it as NAME=VALUE,NAME=VALUE"));
         let metadata = MetadataMap::from_headers(headers(&text).ok_or_else(invalid)?);
         let attributes = vec![
-            KeyValue::text("service.name", "quorate"),
-            KeyValue::text("service.version", env!("CARGO_PKG_VERSION")),
-            KeyValue::text("service.instance.id", instance),
+            attribute("service.name", "quorate"),
+            attribute("service.version", env!("CARGO_PKG_VERSION")),
+            attribute("service.instance.id", instance),
         ];
-        Ok(Self { endpoint, client: None, metadata, resource: otlp::Resource { attributes } })
+        Ok(Self { endpoint, client: None, metadata, resource: Resource { attributes, ..Resource::default() } })
     }
 
     /// Sends whole lines, and waits for the collector's answer.
     pub(crate) async fn send(&mut self, lines: &[u8]) -> Result<(), WriteError> {
         let log_records: Vec<LogRecord> = String::from_utf8_lossy(lines).lines().map(record).collect();
         let count = log_records.len() as u64;
-        let scope = Some(otlp::InstrumentationScope { name: "quorate.audit".to_owned() });
-        let scope_logs = vec![otlp::ScopeLogs { scope, log_records }];
-        let resource_logs = vec![otlp::ResourceLogs { resource: Some(self.resource.clone()), scope_logs }];
+        let scope = Some(InstrumentationScope { name: "quorate.audit".to_owned(), ..InstrumentationScope::default() });
+        let scope_logs = vec![ScopeLogs { scope, log_records, ..ScopeLogs::default() }];
+        let resource = Some(self.resource.clone());
+        let resource_logs = vec![ResourceLogs { resource, scope_logs, ..ResourceLogs::default() }];
         let mut request = Request::new(ExportLogsServiceRequest { resource_logs });
         *request.metadata_mut() = self.metadata.clone();
-        let client = self.client.get_or_insert_with(|| Grpc::new(self.endpoint.connect_lazy()));
-        let export = async {
-            client.ready().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
-            let codec = ProstCodec::<ExportLogsServiceRequest, ExportLogsServiceResponse>::default();
-            client.unary(request, PathAndQuery::from_static(otlp::EXPORT), codec).await
-        };
-        let answer = tokio::time::timeout(SEND_TIMEOUT, export).await;
+        let client = self.client.get_or_insert_with(|| LogsServiceClient::new(self.endpoint.connect_lazy()));
+        let answer = tokio::time::timeout(SEND_TIMEOUT, client.export(request)).await;
         match answer {
             Ok(Ok(answer)) => match answer.into_inner().partial_success.filter(|it| it.rejected_log_records > 0) {
                 None => Ok(()),
@@ -113,7 +111,7 @@ impl Collector {
             Ok(Err(status)) => {
                 let why = status.source().map_or_else(|| status.message().to_owned(), with_causes);
                 let why = format!("{:?}: {why}", status.code());
-                Err(if may_pass(&status) {
+                Err(if is_retryable(&status) {
                     WriteError::Failed(why)
                 } else {
                     WriteError::Rejected { lines: count, why }
@@ -129,7 +127,7 @@ impl Collector {
 }
 
 /// Whether the protocol allows to send the same records again. An error of this side has a source.
-fn may_pass(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     use Code as C;
     let codes = [
         C::Cancelled,
@@ -169,35 +167,24 @@ fn record(line: &str) -> LogRecord {
     }
     let Head { time, kind } = serde_json::from_str(line).unwrap_or_default();
     let time = time.parse::<Timestamp>().ok().and_then(|time| u64::try_from(time.as_nanosecond()).ok()).unwrap_or(0);
+    let severity = if kind == "gap" { SeverityNumber::Warn } else { SeverityNumber::Info };
     LogRecord {
         time_unix_nano: time,
-        severity_number: if kind == "gap" { otlp::WARN } else { otlp::INFO },
-        body: Some(AnyValue::text(line)),
-        attributes: vec![KeyValue::text("quorate.audit.kind", kind)],
+        severity_number: severity.into(),
+        body: Some(text_value(line)),
+        attributes: vec![attribute("quorate.audit.kind", kind)],
         observed_time_unix_nano: time,
+        ..LogRecord::default()
     }
+}
+
+fn text_value(text: &str) -> AnyValue {
+    AnyValue { value: Some(any_value::Value::StringValue(text.to_owned())) }
+}
+
+fn attribute(key: &str, text: &str) -> KeyValue {
+    KeyValue { key: key.to_owned(), value: Some(text_value(text)), ..KeyValue::default() }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_is_a_host_and_nothing_more() {
-        for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
-            assert!(CollectorOptions::new(good, None).is_ok(), "{good}");
-        }
-        for bad in ["", "collector:4317", "http://", "http://collector:4318/v1/logs", "https://me:pw@collector"] {
-            assert!(CollectorOptions::new(bad, None).is_err(), "{bad}");
-        }
-        assert!(CollectorOptions::new("http://collector:4317", Some("ca.pem".into())).is_err());
-    }
-
-    #[test]
-    fn headers_are_written_as_for_every_exporter() {
-        let found = headers("Authorization=Bearer%20a=, x-tenant = b,").expect("valid");
-        assert!(found["authorization"] == "Bearer a=" && found["x-tenant"] == "b");
-        assert_eq!(headers("").map(|none| none.len()), Some(0));
-        assert!(headers("token").is_none() && headers("a=%0a").is_none());
-    }
-}
+mod tests;

@@ -8,14 +8,12 @@
 //! Invariant: a line reaches an output, or still waits for it, or is counted, in the metrics and in a `gap` line there.
 
 mod collector;
-#[cfg(test)]
-mod collector_tests;
 mod decisions;
+mod error;
 mod file;
 mod line;
 mod log;
 mod metrics;
-mod otlp;
 mod policy;
 mod queue;
 mod rate_limit;
@@ -24,11 +22,12 @@ mod writer;
 
 pub use collector::CollectorOptions;
 pub use decisions::{Decisions, PATH_ROOM};
+pub use error::AuditWriteFailed;
 pub use file::AuditTarget;
 pub use line::{ACTOR, Caller, Kind, Line, Outcome, PathStep, Selection, TokenHolder, actor, code_name, is_request_id};
 pub use log::{AuditLog, AuditOptions};
 pub use metrics::AuditMetrics;
 pub use policy::{AuditPolicy, NameSet};
-pub use queue::{AuditWriteFailed, QueueSlot};
+pub use queue::QueueSlot;
 pub use summary::{LIST_BYTES, LIST_ITEMS, TruncatedList, decision_name, question_text, relationship_text};
 pub use summary::{resource_lookup, subject_lookup};

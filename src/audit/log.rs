@@ -7,9 +7,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
-use parking_lot::Mutex;
+use governor::clock::DefaultClock;
 
 use crate::collector::Collector;
 use crate::file::FileSink;
@@ -57,8 +56,8 @@ pub struct AuditLog {
     required: bool,
     policy: Arc<AuditPolicy>,
     metrics: AuditMetrics,
-    refusals: Mutex<LineRateLimit>,
-    denials: Mutex<LineRateLimit>,
+    refusals: LineRateLimit,
+    denials: LineRateLimit,
 }
 
 impl std::fmt::Debug for AuditLog {
@@ -84,8 +83,8 @@ impl AuditLog {
             second: queues.next().transpose()?,
             has_file,
             required,
-            refusals: Mutex::new(LineRateLimit::new(REFUSED_PER_SECOND, Instant::now())),
-            denials: Mutex::new(LineRateLimit::new(policy.denied_per_second, Instant::now())),
+            refusals: LineRateLimit::new(REFUSED_PER_SECOND, DefaultClock::default()),
+            denials: LineRateLimit::new(policy.denied_per_second, DefaultClock::default()),
             policy: Arc::new(policy),
             metrics,
         })
@@ -116,7 +115,7 @@ impl AuditLog {
     /// Whether the rate allows one more line about a denial. If not, the denial is counted.
     #[must_use]
     pub fn admits_denial(&self) -> bool {
-        let is_admitted = self.denials.lock().take(Instant::now()).is_some();
+        let is_admitted = self.denials.admit().is_some();
         if !is_admitted {
             self.metrics.suppressed.inc();
             for queue in self.queues() {
@@ -174,7 +173,7 @@ impl AuditLog {
 
     /// Writes the line of a refused call without waiting. The number of such lines is limited.
     pub fn write_refused(&self, line: impl FnOnce() -> Line) {
-        let Some(suppressed) = self.refusals.lock().take(Instant::now()) else { return };
+        let Some(suppressed) = self.refusals.admit() else { return };
         let suppressed = Some(suppressed).filter(|count| *count > 0);
         self.write_later(None, &[Line { suppressed, ..line() }]);
     }
@@ -210,7 +209,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
 
     use serde_json::Value;
 

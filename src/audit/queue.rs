@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::Kind;
+use crate::error::AuditWriteFailed;
 use crate::metrics::OutputMetrics;
 use crate::writer::{Entry, Sink, Writer, WriterStatus};
 
@@ -24,10 +25,6 @@ pub(crate) const QUEUE_CALLS_READS: usize = QUEUE_CALLS / 2;
 const QUEUE_BYTES: usize = 128 << 20;
 /// Time limit for a call to wait for the writer.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A line that is required could not be written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AuditWriteFailed;
 
 /// A reserved slot in the queue.
 pub struct QueueSlot(mpsc::OwnedPermit<Entry>);

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::collector::Collector;
 use crate::file::FileSink;
 use crate::line::gap;
+use crate::error::WriteError;
 use crate::metrics::OutputMetrics;
 
 /// Filters of the log of a process know the audit log by this name.
@@ -42,14 +43,6 @@ pub(crate) enum Entry {
 pub(crate) enum Sink {
     File(FileSink),
     Collector(Box<Collector>),
-}
-
-/// Why lines were not written.
-pub(crate) enum WriteError {
-    /// Another attempt may succeed.
-    Failed(String),
-    /// This many of them will never be taken.
-    Rejected { lines: u64, why: String },
 }
 
 impl Sink {

@@ -1,18 +1,19 @@
-//! An audit log with a collector of this process, which accepts, rejects, or is away.
+//! The settings of a collector, and an audit log with a collector of this process, which accepts, rejects, or is away.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Router;
-use axum::routing::post;
+use opentelemetry_proto::tonic::collector::logs::v1::logs_service_server::{LogsService, LogsServiceServer};
+use opentelemetry_proto::tonic::collector::logs::v1::{
+    ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,
+};
+use opentelemetry_proto::tonic::common::v1::any_value::Value::StringValue;
 use parking_lot::Mutex;
 use serde_json::Value;
-use tonic::service::Routes;
 use tonic::transport::server::{Server, TcpIncoming};
 use tonic::{Code, Request, Response, Status};
-use tonic_prost::ProstCodec;
 
-use crate::otlp::{EXPORT, ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse};
+use super::headers;
 use crate::queue::QUEUE_CALLS;
 use crate::{AuditLog, AuditOptions, AuditWriteFailed, Caller, CollectorOptions, Kind, Line};
 
@@ -27,38 +28,33 @@ struct State {
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<State>>);
 
-impl Collector {
+#[tonic::async_trait]
+impl LogsService for Collector {
     /// Takes all records but those whose request id is `odd`.
-    fn export(&self, request: ExportLogsServiceRequest) -> Result<ExportLogsServiceResponse, Status> {
+    async fn export(&self, request: Request<ExportLogsServiceRequest>) -> Result<Response<ExportLogsServiceResponse>, Status> {
         let mut state = self.0.lock();
         if let Some(code) = state.error {
             return Err(Status::new(code, "not now"));
         }
-        let scopes = request.resource_logs.into_iter().flat_map(|logs| logs.scope_logs);
+        let scopes = request.into_inner().resource_logs.into_iter().flat_map(|logs| logs.scope_logs);
         let mut rejected_log_records = 0;
         for record in scopes.flat_map(|scope| scope.log_records) {
             assert!(record.time_unix_nano > 0);
-            let body = record.body.and_then(|body| body.string_value).expect("a text");
+            let Some(StringValue(body)) = record.body.and_then(|body| body.value) else { panic!("the body is no text") };
             let line: Value = serde_json::from_str(&body).expect("JSON");
             if line["request_id"] == "odd" { rejected_log_records += 1 } else { state.lines.push(line) }
         }
         let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records, error_message: String::new() });
-        Ok(ExportLogsServiceResponse { partial_success })
+        Ok(Response::new(ExportLogsServiceResponse { partial_success }))
     }
+}
 
+impl Collector {
     /// Serves until the test ends.
     async fn start(&self) -> Option<CollectorOptions> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
-        let collector = self.clone();
-        let service = tower::service_fn(move |request: Request<ExportLogsServiceRequest>| {
-            std::future::ready(collector.export(request.into_inner()).map(Response::new))
-        });
-        let export = move |request: http::Request<axum::body::Body>| async move {
-            let codec = ProstCodec::<ExportLogsServiceResponse, ExportLogsServiceRequest>::default();
-            tonic::server::Grpc::new(codec).unary(service, request).await
-        };
-        let server = Server::builder().add_routes(Routes::from(Router::new().route(EXPORT, post(export))));
+        let server = Server::builder().add_service(LogsServiceServer::new(self.clone()));
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         Some(CollectorOptions::new(&endpoint, None).expect("valid"))
     }
@@ -131,3 +127,22 @@ async fn what_a_collector_rejects_is_counted_and_fails_a_call_that_requires_its_
     }
     assert!(collector.0.lock().lines.iter().any(|line| line["request_id"] == "taken"));
 }
+
+    #[test]
+    fn an_address_is_a_host_and_nothing_more() {
+        for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
+            assert!(CollectorOptions::new(good, None).is_ok(), "{good}");
+        }
+        for bad in ["", "collector:4317", "http://", "http://collector:4318/v1/logs", "https://me:pw@collector"] {
+            assert!(CollectorOptions::new(bad, None).is_err(), "{bad}");
+        }
+        assert!(CollectorOptions::new("http://collector:4317", Some("ca.pem".into())).is_err());
+    }
+
+    #[test]
+    fn headers_are_written_as_for_every_exporter() {
+        let found = headers("Authorization=Bearer%20a=, x-tenant = b,").expect("valid");
+        assert!(found["authorization"] == "Bearer a=" && found["x-tenant"] == "b");
+        assert_eq!(headers("").map(|none| none.len()), Some(0));
+        assert!(headers("token").is_none() && headers("a=%0a").is_none());
+    }

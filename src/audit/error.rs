@@ -1,0 +1,13 @@
+//! Why lines were not written: as the outputs tell their writer, and as the log tells a call.
+
+/// Why an output did not take lines.
+pub(crate) enum WriteError {
+    /// Another attempt may succeed.
+    Failed(String),
+    /// This many of the lines will never be taken.
+    Rejected { lines: u64, why: String },
+}
+
+/// A line that is required could not be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AuditWriteFailed;
