@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use jiff::Timestamp;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::logs::v1::logs_service_client::LogsServiceClient;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
@@ -17,12 +16,12 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, S
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use percent_encoding::percent_decode_str;
 use quorate_core::text_encoding;
-use serde::Deserialize;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Status};
 
 use crate::error::WriteError;
+use crate::stored_line::LineHead;
 
 /// Time limit for the collector to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,19 +159,14 @@ fn headers(text: &str) -> Option<HeaderMap> {
 }
 
 fn record(line: &str) -> LogRecord {
-    #[derive(Default, Deserialize)]
-    struct Head<'a> {
-        time: &'a str,
-        kind: &'a str,
-    }
-    let Head { time, kind } = serde_json::from_str(line).unwrap_or_default();
-    let time = time.parse::<Timestamp>().ok().and_then(|time| u64::try_from(time.as_nanosecond()).ok()).unwrap_or(0);
-    let severity = if kind == "gap" { SeverityNumber::Warn } else { SeverityNumber::Info };
+    let head = LineHead::parse(line).unwrap_or_default();
+    let time = head.time().and_then(|time| u64::try_from(time.as_nanosecond()).ok()).unwrap_or(0);
+    let severity = if head.is_gap() { SeverityNumber::Warn } else { SeverityNumber::Info };
     LogRecord {
         time_unix_nano: time,
         severity_number: severity.into(),
         body: Some(text_value(line)),
-        attributes: vec![attribute("quorate.audit.kind", kind)],
+        attributes: vec![attribute("quorate.audit.kind", head.kind)],
         observed_time_unix_nano: time,
         ..LogRecord::default()
     }

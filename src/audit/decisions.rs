@@ -12,10 +12,13 @@ use std::sync::Arc;
 
 use quorate_core::engine::{CheckItem, Explanation, ExplanationLimits, Proof, Verdict};
 use quorate_core::model::{Decision, Tuple, TupleKey};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
-use crate::summary::{LIST_BYTES, LIST_ITEMS, part_of, values};
-use crate::{AuditPolicy, Line, PathStep, Selection, TruncatedList, decision_name, question_text};
+use crate::answer::{AnswerSummary, CheckAnswer};
+use crate::line::{Line, PathStep, Selection};
+use crate::policy::AuditPolicy;
+use crate::request::{ContextualRelationships, RequestSummary};
+use crate::summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, values};
 
 /// The limit for the explanation that a path is taken from.
 pub const PATH_ROOM: ExplanationLimits = ExplanationLimits { nodes: 400, bytes: LIST_BYTES };
@@ -42,7 +45,7 @@ pub struct Decisions {
 #[derive(Debug, Clone, PartialEq)]
 struct Chosen {
     question: String,
-    answer: &'static str,
+    answer: CheckAnswer,
     context: Option<Value>,
     path: Option<Vec<PathStep>>,
     is_path_whole: bool,
@@ -52,13 +55,13 @@ struct Chosen {
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Questions {
     texts: TruncatedList,
-    answers: Vec<&'static str>,
+    answers: Vec<CheckAnswer>,
 }
 
 impl Questions {
-    fn add(&mut self, item: &CheckItem, answer: &'static str) {
+    fn add(&mut self, item: &CheckItem, answer: &CheckAnswer) {
         if self.texts.include(|| question_text(item)) {
-            self.answers.push(answer);
+            self.answers.push(answer.clone());
         }
     }
 }
@@ -75,19 +78,19 @@ impl Decisions {
     /// Notes a decision; `None` for a question that failed. Returns a place if the line needs a path: give it to
     /// [`Decisions::explain`].
     pub fn add(&mut self, item: &CheckItem, decision: Option<&Decision>) -> Option<usize> {
-        self.note(item, decision.map_or("error", decision_name), decision == Some(&Decision::Allowed))
+        self.note(item, decision.map_or(CheckAnswer::ERROR, CheckAnswer::from), decision == Some(&Decision::Allowed))
     }
 
     /// Notes a question that a gateway took for this `answer`, because it got no decision.
-    pub fn add_refused(&mut self, item: &CheckItem, answer: &'static str) {
+    pub fn add_refused(&mut self, item: &CheckItem, answer: CheckAnswer) {
         self.note(item, answer, false);
     }
 
-    fn note(&mut self, item: &CheckItem, answer: &'static str, is_allowed: bool) -> Option<usize> {
+    fn note(&mut self, item: &CheckItem, answer: CheckAnswer, is_allowed: bool) -> Option<usize> {
         self.count += 1;
         let context = || values(&item.context, &self.policy.caveat_values);
         if self.is_sampled {
-            self.all.add(item, answer);
+            self.all.add(item, &answer);
         }
         if self.policy.types.contains(item.resource.object_type.as_str()) {
             let question = question_text(item);
@@ -99,7 +102,7 @@ impl Decisions {
             self.context = context();
         }
         if !is_allowed {
-            self.denied.add(item, answer);
+            self.denied.add(item, &answer);
         }
         None
     }
@@ -164,7 +167,7 @@ impl Decisions {
     /// Whether the call may get a line.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.is_sampled || !self.chosen.is_empty() || self.denied.texts.total() > 0
+        self.is_sampled || !self.chosen.is_empty() || self.denied.texts.size().count > 0
     }
 
     /// Whether the call must not be answered before its lines are written.
@@ -175,7 +178,7 @@ impl Decisions {
 
     /// The lines, each made from that of the `call`. `admits_denial` says whether the rate allows one about denials.
     pub(crate) fn into_lines(self, admits_denial: impl FnOnce() -> bool, call: impl FnOnce() -> Line) -> Vec<Line> {
-        let has_denied = self.denied.texts.total() > 0;
+        let has_denied = self.denied.texts.size().count > 0;
         // Denials matter more than the first items of a long call.
         let shows_all = !has_denied || self.all.answers.len() as u64 == self.count;
         let listed = if self.is_sampled && (self.is_bulk || self.chosen.is_empty()) {
@@ -191,42 +194,42 @@ impl Decisions {
             // The call failed before anything was decided.
             return vec![Line { selected: Some(Selection::Sample), ..call }];
         }
-        let about = self.about(call.what.as_ref());
-        let line = |selected, what: Value, context: Option<&Value>, answer: Value| {
-            let mut fields = about.clone();
-            fields.extend(what.as_object().cloned().unwrap_or_default());
-            fields.extend(context.map(|context| ("context".to_owned(), context.clone())));
-            Line { what: Some(fields.into()), answer: Some(answer), selected: Some(selected), ..call.clone() }
+        // All lines repeat what the request says beside its questions.
+        let request = call.what.as_ref();
+        let gateway = request.and_then(RequestSummary::gateway);
+        let brought = request.and_then(RequestSummary::contextual).cloned().or_else(|| {
+            ContextualRelationships::from_list(&TruncatedList::from_items(&self.brought, ToString::to_string))
+        });
+        let line = |selected, what, answer| Line {
+            what: Some(what),
+            answer: Some(answer),
+            selected: Some(selected),
+            ..call.clone()
         };
-        let of_call = listed.map(|(selected, Questions { texts, answers })| match (texts.shown(), &answers[..]) {
-            ([question], [answer]) if !self.is_bulk => {
-                line(selected, json!({ "check": question }), self.context.as_ref(), (*answer).into())
-            }
+        let check_line = |selected, question: &str, context: &Option<Value>, answer: &CheckAnswer| {
+            let what = RequestSummary::Check {
+                check: question.to_owned(),
+                context: context.clone(),
+                brought: brought.clone(),
+                gateway: gateway.cloned().map(Box::new),
+            };
+            line(selected, what, AnswerSummary::Check(answer.clone()))
+        };
+        let call_line = listed.map(|(selected, Questions { texts, answers })| match (texts.shown(), &answers[..]) {
+            ([question], [answer]) if !self.is_bulk => check_line(selected, question, &self.context, answer),
             (questions, _) => {
-                let mut answer = part_of(self.count, "decisions", json!(answers), answers.len());
-                if selected == Selection::Denied {
-                    answer["denied"] = texts.total().into();
-                }
-                line(selected, part_of(self.count, "checks", json!(questions), questions.len()), None, answer)
+                let size = ListSize::new(self.count, questions.len());
+                let denied = (selected == Selection::Denied).then_some(texts.size().count);
+                let what = RequestSummary::Checks { checks: questions.to_vec(), size, brought: brought.clone() };
+                line(selected, what, AnswerSummary::Checks { decisions: answers.clone(), size, denied })
             }
         });
-        let own = self.chosen.iter().map(|chosen| Line {
+        let own_lines = self.chosen.iter().map(|chosen| Line {
             path: chosen.path.clone(),
             path_incomplete: !chosen.is_path_whole,
-            ..line(Selection::Type, json!({ "check": chosen.question }), chosen.context.as_ref(), chosen.answer.into())
+            ..check_line(Selection::Type, &chosen.question, &chosen.context, &chosen.answer)
         });
-        of_call.into_iter().chain(own).collect()
-    }
-
-    /// What all lines say about the call, apart from its questions.
-    fn about(&self, what: Option<&Value>) -> Map<String, Value> {
-        let mut about = what.and_then(Value::as_object).cloned().unwrap_or_default();
-        about.retain(|name, _| !["check", "checks", "count", "left_out"].contains(&name.as_str()));
-        if !self.brought.is_empty() {
-            let brought = || TruncatedList::of(&self.brought, ToString::to_string).to_value("relationships");
-            about.entry("brought").or_insert_with(brought);
-        }
-        about
+        call_line.into_iter().chain(own_lines).collect()
     }
 }
 
@@ -234,6 +237,7 @@ impl Decisions {
 mod tests {
     use quorate_core::caveat::CaveatContext;
     use quorate_core::model::{ObjectRef, RelationName, SubjectRef};
+    use serde_json::json;
 
     use super::*;
     use crate::{Caller, Kind, NameSet};

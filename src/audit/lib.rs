@@ -3,10 +3,12 @@
 //!
 //! A server makes a `line` for a call; for checks, `decisions` says which get one, by the operator's `policy`. The `log`
 //! puts it into a bounded `queue` for each output, from which a separate thread (`writer`) takes it to a `file` or a
-//! `collector`. Must not know which calls exist.
+//! `collector`. `request` and `answer` have the shapes of what lines say about calls, and `stored_line` reads lines back.
+//! Must not know how calls are served.
 //!
 //! Invariant: a line reaches an output, or still waits for it, or is counted, in the metrics and in a `gap` line there.
 
+mod answer;
 mod collector;
 mod decisions;
 mod error;
@@ -17,17 +19,27 @@ mod metrics;
 mod policy;
 mod queue;
 mod rate_limit;
+mod request;
+mod stored_line;
 mod summary;
 mod writer;
 
+pub use answer::{AnswerSummary, CheckAnswer};
 pub use collector::CollectorOptions;
 pub use decisions::{Decisions, PATH_ROOM};
 pub use error::AuditWriteFailed;
 pub use file::AuditTarget;
-pub use line::{ACTOR, Caller, Kind, Line, Outcome, PathStep, Selection, TokenHolder, actor, code_name, is_request_id};
+pub use line::{
+    ACTOR, Caller, Gap, Kind, Line, Outcome, PathStep, Selection, TokenHolder, actor, code_name, is_request_id,
+};
 pub use log::{AuditLog, AuditOptions};
 pub use metrics::AuditMetrics;
 pub use policy::{AuditPolicy, NameSet};
 pub use queue::QueueSlot;
-pub use summary::{LIST_BYTES, LIST_ITEMS, TruncatedList, decision_name, question_text, relationship_text};
-pub use summary::{resource_lookup, subject_lookup};
+pub use request::{
+    AdminRequest, ChangedRow, ChangedRows, ContextualRelationships, ExportScope, FilterSummary, GatewayRequest,
+    HttpRequest, Lookup, RequestSummary, SchemaDigest, SourceRequest, SubjectFilterSummary, SuspensionSummary,
+    resource_lookup, subject_lookup,
+};
+pub use stored_line::{LineHead, StoredCall, StoredLine};
+pub use summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, relationship_text};

@@ -5,9 +5,12 @@ use std::ops::Not;
 
 use http::{HeaderName, HeaderValue};
 use jiff::Timestamp;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use tonic::Code;
+
+use crate::answer::AnswerSummary;
+use crate::request::RequestSummary;
 
 /// The metadata in which a caller names the person or program on whose behalf it calls. Nobody verifies it.
 pub const ACTOR: HeaderName = HeaderName::from_static("quorate-actor");
@@ -15,8 +18,8 @@ pub const ACTOR: HeaderName = HeaderName::from_static("quorate-actor");
 const ACTOR_BYTES: usize = 256;
 /// The maximum length of a client's request id; a longer one is replaced.
 const REQUEST_ID_BYTES: usize = 128;
-/// The maximum length. A longer line is written without the details of the request, and says so.
-const MAX_BYTES: usize = 64 << 10;
+/// The maximum length of a line. A longer line is written without the details of the request, and says so.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// What a line is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -31,6 +34,8 @@ pub enum Kind {
 }
 
 impl Kind {
+    pub(crate) const ALL: [Self; 3] = [Self::Change, Self::Read, Self::Refused];
+
     /// The name in the line.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -73,7 +78,7 @@ pub enum Selection {
 }
 
 /// A relationship on the way from the resource of an allowed check to its subject.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PathStep {
     /// The relationship.
     pub relationship: String,
@@ -81,7 +86,7 @@ pub struct PathStep {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_at: Option<u64>,
     /// Whether it came with the question, and is not stored.
-    #[serde(skip_serializing_if = "Not::not")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub brought: bool,
     /// The name of its caveat.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -153,7 +158,7 @@ pub struct Caller {
 }
 
 /// Who holds a token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenHolder {
     /// The value of `iss`.
     pub issuer: String,
@@ -181,14 +186,14 @@ pub struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
     /// The request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub what: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sorted")]
+    pub what: Option<RequestSummary>,
     /// The consistency in effect for a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<&'static str>,
-    /// The answer to a read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub answer: Option<Value>,
+    /// The answer.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sorted")]
+    pub answer: Option<AnswerSummary>,
     /// Why a check has this line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selected: Option<Selection>,
@@ -229,13 +234,42 @@ fn rfc3339<S: Serializer>(time: &Timestamp, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(&format_args!("{time:.6}"))
 }
 
-/// The line that says what an output of the process `instance` has missed, with its line break.
-pub(crate) fn gap(instance: &str, lost: u64, suppressed: u64) -> Vec<u8> {
-    let time = Timestamp::now();
-    let instance = Value::from(instance);
-    let line =
-        format!(r#"{{"time":"{time:.6}","kind":"gap","instance":{instance},"lost":{lost},"suppressed":{suppressed}}}"#);
-    (line + "\n").into_bytes()
+/// Writes a value with its fields in alphabetical order, as `what` and `answer` have them in all versions.
+fn sorted<S: Serializer>(value: &impl Serialize, to: S) -> Result<S::Ok, S::Error> {
+    serde_json::to_value(value).map_err(serde::ser::Error::custom)?.serialize(to)
+}
+
+/// The kind of the line of a [`Gap`].
+pub(crate) const GAP: &str = "gap";
+
+/// What an output has missed since its last such line.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Gap {
+    /// The name of the process.
+    pub instance: String,
+    /// The number of lines that were lost.
+    pub lost: u64,
+    /// The number of denied calls that got no line, because there were too many.
+    pub suppressed: u64,
+}
+
+impl Gap {
+    /// Encodes the line, with the current time and its line break.
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct GapLine<'a> {
+            #[serde(serialize_with = "rfc3339")]
+            time: Timestamp,
+            kind: &'static str,
+            #[serde(flatten)]
+            gap: &'a Gap,
+        }
+        let line = GapLine { time: Timestamp::now(), kind: GAP, gap: self };
+        let mut bytes = serde_json::to_vec(&line).expect("a line is plain data with string keys");
+        bytes.push(b'\n');
+        bytes
+    }
 }
 
 impl Line {
@@ -272,8 +306,8 @@ impl Line {
     pub fn to_bytes(&self) -> Vec<u8> {
         let write = |line: &Self| serde_json::to_vec(line).expect("a line is plain data with string keys");
         let mut bytes = write(self);
-        if bytes.len() >= MAX_BYTES {
-            let what = Some(Value::String(format!("left out: the line had {} bytes", bytes.len())));
+        if bytes.len() >= MAX_LINE_BYTES {
+            let what = Some(RequestSummary::LeftOut(format!("left out: the line had {} bytes", bytes.len())));
             bytes = write(&Self { what, answer: None, path: None, ..self.clone() });
         }
         bytes.push(b'\n');
@@ -287,7 +321,7 @@ mod tests {
 
     use super::*;
 
-    fn line(what: Value) -> Line {
+    fn line(question: String) -> Line {
         let caller = Caller {
             request_id: "r\n\"1".to_owned(),
             key: Some("billing".to_owned()),
@@ -301,7 +335,7 @@ mod tests {
         Line {
             time: Timestamp::from_millisecond(1_750_000_000_123).expect("in range"),
             node: Some(2),
-            what: Some(what),
+            what: Some(RequestSummary::check(question)),
             index: Some(7),
             repetition: Some(false),
             ..Line::new(Kind::Change, caller)
@@ -310,13 +344,13 @@ mod tests {
 
     #[test]
     fn a_line_is_one_json_object_whatever_is_in_it() {
-        let bytes = line(json!({ "peers": ["a\nb"] })).to_bytes();
+        let bytes = line("a\nb".to_owned()).to_bytes();
         let text = String::from_utf8(bytes).expect("JSON is text");
         assert_eq!(text.matches('\n').count(), 1);
         let read: Value = serde_json::from_str(&text).expect("JSON");
         let expected = json!({
             "time": "2025-06-15T15:06:40.123000Z", "kind": "change", "node": 2, "request_id": "r\n\"1",
-            "key": "billing", "peer": "10.0.0.1:5", "via": "grpc", "method": "a/B", "what": { "peers": ["a\nb"] },
+            "key": "billing", "peer": "10.0.0.1:5", "via": "grpc", "method": "a/B", "what": { "check": "a\nb" },
             "outcome": "done", "code": "OK", "index": 7, "repetition": false,
         });
         assert_eq!(read, expected);
@@ -324,7 +358,7 @@ mod tests {
 
     #[test]
     fn a_line_that_is_too_long_keeps_who_and_what_became_of_it() {
-        let bytes = line(json!("x".repeat(MAX_BYTES))).to_bytes();
+        let bytes = line("x".repeat(MAX_LINE_BYTES)).to_bytes();
         assert!(bytes.len() < 1024);
         let read: Value = serde_json::from_slice(&bytes).expect("JSON");
         assert_eq!((&read["key"], &read["index"]), (&json!("billing"), &json!(7)));

@@ -32,7 +32,7 @@ pub struct AuditMetrics {
 impl AuditMetrics {
     /// Adds the metrics to a registry.
     pub fn register(&self, to: &mut Registry) {
-        [Kind::Change, Kind::Read, Kind::Refused].into_iter().for_each(|kind| self.count(kind, 0));
+        Kind::ALL.into_iter().for_each(|kind| self.count(kind, 0));
         to.register("audit_lines", "Lines of the audit log, by topic, including lost ones", self.lines.clone());
         let suppressed = "Calls with denied checks that got no line, because there were too many";
         to.register("audit_suppressed", suppressed, self.suppressed.clone());

@@ -1,9 +1,10 @@
 //! How lines write questions, relationships and lists. Values of caveats appear only as far as the operator allows.
 
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
-use quorate_core::model::{Decision, Tuple};
-use serde_json::{Map, Value, json};
+use quorate_core::engine::CheckItem;
+use quorate_core::model::Tuple;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::NameSet;
 
@@ -46,37 +47,44 @@ impl TruncatedList {
     }
 
     /// The list of these items.
-    pub fn of<T>(items: impl IntoIterator<Item = T>, text: impl Fn(T) -> String) -> Self {
+    pub fn from_items<T>(items: impl IntoIterator<Item = T>, text: impl Fn(T) -> String) -> Self {
         let mut list = Self::default();
         items.into_iter().for_each(|item| list.add(|| text(item)));
         list
     }
 
-    pub(crate) fn shown(&self) -> &[String] {
+    /// The items that are included.
+    #[must_use]
+    pub fn shown(&self) -> &[String] {
         &self.shown
     }
 
-    pub(crate) fn total(&self) -> u64 {
-        self.total
-    }
-
-    /// The list as `name`, with the count, and with `left_out` if it was truncated.
+    /// The number of all items, and of those that are not included.
     #[must_use]
-    pub fn to_value(&self, name: &str) -> Value {
-        part_of(self.total, name, json!(self.shown), self.shown.len())
+    pub fn size(&self) -> ListSize {
+        ListSize::new(self.total, self.shown.len())
     }
 }
 
-/// `shown` items of `count`, as `name`.
-pub(crate) fn part_of(count: u64, name: &str, items: Value, shown: usize) -> Value {
-    let mut value = Map::new();
-    value.insert("count".to_owned(), count.into());
-    value.insert(name.to_owned(), items);
-    let left_out = count.saturating_sub(shown as u64);
-    if left_out > 0 {
-        value.insert("left_out".to_owned(), left_out.into());
+/// The fields that stand beside a list in a line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListSize {
+    /// The number of all items.
+    pub count: u64,
+    /// The number of items that the list omits.
+    #[serde(skip_serializing_if = "is_default")]
+    pub left_out: u64,
+}
+
+impl ListSize {
+    pub(crate) fn new(count: u64, shown: usize) -> Self {
+        Self { count, left_out: count.saturating_sub(shown as u64) }
     }
-    Value::Object(value)
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The values of a context that may appear, if it has any.
@@ -117,33 +125,10 @@ pub fn question_text(item: &CheckItem) -> String {
     format!("{}#{}@{}", item.resource, item.permission, item.subject)
 }
 
-/// The answer to a check.
-#[must_use]
-pub fn decision_name(decision: &Decision) -> &'static str {
-    match decision {
-        Decision::Allowed => "allowed",
-        Decision::Denied => "denied",
-        Decision::Conditional { .. } => "conditional",
-    }
-}
-
-/// A lookup of resources.
-#[must_use]
-pub fn resource_lookup(question: &ResourceQuestion) -> Value {
-    let ResourceQuestion { resource_type, permission, subject } = question;
-    json!({ "lookup_resources": format!("{resource_type}#{permission}@{subject}") })
-}
-
-/// A lookup of subjects.
-#[must_use]
-pub fn subject_lookup(question: &SubjectQuestion) -> Value {
-    let SubjectQuestion { resource, permission, subject_type, subject_relation } = question;
-    let relation = subject_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();
-    json!({ "lookup_subjects": format!("{resource}#{permission}@{subject_type}{relation}") })
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::collector::Collector;
-use crate::file::FileSink;
-use crate::line::gap;
 use crate::error::WriteError;
+use crate::file::FileSink;
+use crate::line::Gap;
 use crate::metrics::OutputMetrics;
 
 /// Filters of the log of a process know the audit log by this name.
@@ -148,12 +148,12 @@ impl Writer {
             let mut flushing = Vec::new();
             for entry in entries.drain(..) {
                 match entry {
-                    Entry::Lines(more, cancel_token) => {
+                    Entry::Lines(more, waiter) => {
                         lines.extend_from_slice(&more);
-                        waiting.extend(cancel_token);
+                        waiting.extend(waiter);
                     }
                     Entry::Wake => {}
-                    Entry::Flush(cancel_token) => flushing.push(cancel_token),
+                    Entry::Flush(waiter) => flushing.push(waiter),
                 }
             }
             let mut is_written = self.write(&lines, &mut waiting).await;
@@ -209,7 +209,11 @@ impl Writer {
         let lost = self.status.lost.load(Ordering::Acquire);
         let suppressed = self.status.suppressed.load(Ordering::Acquire);
         // Without a line, this only ends the `failing` that a caller has set who did not wait for the last write.
-        let line = if lost == 0 && suppressed == 0 { Vec::new() } else { gap(&self.instance, lost, suppressed) };
+        let line = if lost == 0 && suppressed == 0 {
+            Vec::new()
+        } else {
+            Gap { instance: self.instance.clone(), lost, suppressed }.to_bytes()
+        };
         let is_written = self.attempt(&line).await.is_ok();
         if is_written {
             self.status.lost.fetch_sub(lost, Ordering::AcqRel);
@@ -220,9 +224,9 @@ impl Writer {
 }
 
 fn notify(waiting: &mut Vec<oneshot::Sender<bool>>, is_written: bool) {
-    for cancel_token in waiting.drain(..) {
+    for waiter in waiting.drain(..) {
         // An error means that the caller no longer waits.
-        let _ = cancel_token.send(is_written);
+        let _ = waiter.send(is_written);
     }
 }
 

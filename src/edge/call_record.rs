@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
-use quorate_audit::{ACTOR, AuditLog, Decisions, TruncatedList, is_request_id, question_text};
+use quorate_audit::{
+    ACTOR, AuditLog, CheckAnswer, Decisions, GatewayRequest, HttpRequest, RequestSummary, TruncatedList, is_request_id,
+    question_text,
+};
 use quorate_convert::Zookie;
 use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
 use quorate_core::engine::{CheckItem, Explanation};
 use quorate_core::model::Decision;
 use quorate_gate::authzen::REQUEST_ID;
 use quorate_gate::{Grant, OriginalRequest, Verdict};
-use serde_json::{Value, json};
 
 use crate::edge::Shared;
 use crate::queries::Freshness;
@@ -34,10 +36,10 @@ pub(crate) struct CallRecord {
     pub(crate) decisions: Option<Decisions>,
     /// The question that a gateway's request stands for.
     question: Option<CheckItem>,
-    /// The request, if the call may get a line.
-    pub(crate) what: Option<Value>,
+    /// The request, if the call may get a line. Boxed, since the future of every call contains this record.
+    pub(crate) what: Option<Box<RequestSummary>>,
     /// The answer to a gateway whose request stands for no question.
-    pub(crate) answer: Option<&'static str>,
+    pub(crate) answer: Option<CheckAnswer>,
     /// Whether a gateway lets the request pass whatever is decided, since another system decides.
     pub(crate) is_shadow: bool,
     pub(crate) consistency: Option<&'static str>,
@@ -144,8 +146,8 @@ fn consistency(freshness: &Freshness) -> Option<&'static str> {
     }
 }
 
-fn cut(text: &str) -> &str {
-    &text[..text.floor_char_boundary(TEXT_BYTES)]
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES)].to_owned()
 }
 
 impl Shared {
@@ -164,11 +166,14 @@ impl Shared {
         let Some(log) = self.audit_log() else { return };
         note(|record| {
             let decisions = log.begin_decisions(is_bulk);
-            record.what = decisions.is_sampled().then(|| match items {
-                [item] if !is_bulk => json!({ "check": question_text(item) }),
-                _ => TruncatedList::of(items, question_text).to_value("checks"),
+            record.what = decisions.is_sampled().then(|| {
+                Box::new(match items {
+                    [item] if !is_bulk => RequestSummary::check(question_text(item)),
+                    _ => RequestSummary::checks(&TruncatedList::from_items(items, question_text)),
+                })
             });
-            (record.decisions, record.consistency) = (Some(decisions), consistency(freshness));
+            record.decisions = Some(decisions);
+            record.consistency = consistency(freshness);
             if log.policy().checks_required && items.iter().any(|item| self.records_all(item)) {
                 let point = self.point.load_full();
                 record.ticket = self.begin(&point).ok().map(|ticket| (point, ticket));
@@ -177,9 +182,12 @@ impl Shared {
     }
 
     /// Notes a lookup, if it is in the sample.
-    pub(crate) fn note_lookup(&self, what: impl FnOnce() -> Value, freshness: &Freshness) {
+    pub(crate) fn note_lookup(&self, what: impl FnOnce() -> RequestSummary, freshness: &Freshness) {
         if self.audit_log().is_some_and(AuditLog::takes_this_read) {
-            note(|record| (record.what, record.consistency) = (Some(what()), consistency(freshness)));
+            note(|record| {
+                record.what = Some(Box::new(what()));
+                record.consistency = consistency(freshness);
+            });
         }
     }
 
@@ -191,12 +199,12 @@ impl Shared {
             own => (own, false),
         };
         let (answer, why) = match own {
-            Verdict::Allowed(Grant::Answered { .. }) => ("allowed", None),
-            Verdict::Allowed(Grant::Open) => ("open", None),
-            Verdict::Allowed(Grant::Elsewhere(_)) => ("off", None),
-            Verdict::Denied(why) => ("denied", Some(why)),
-            Verdict::Anonymous(why) => ("anonymous", Some(why)),
-            Verdict::Unavailable(why) => ("unavailable", Some(why)),
+            Verdict::Allowed(Grant::Answered { .. }) => (CheckAnswer::ALLOWED, None),
+            Verdict::Allowed(Grant::Open) => (CheckAnswer::OPEN, None),
+            Verdict::Allowed(Grant::Elsewhere(_)) => (CheckAnswer::OFF, None),
+            Verdict::Denied(why) => (CheckAnswer::DENIED, Some(why)),
+            Verdict::Anonymous(why) => (CheckAnswer::ANONYMOUS, Some(why)),
+            Verdict::Unavailable(why) => (CheckAnswer::UNAVAILABLE, Some(why)),
         };
         note(|record| {
             let is_wanted = match (&mut record.decisions, &record.question) {
@@ -207,7 +215,8 @@ impl Shared {
                     decisions.is_wanted()
                 }
                 (None, _) | (_, None) => {
-                    (record.decisions, record.answer) = (None, Some(answer));
+                    record.decisions = None;
+                    record.answer = Some(answer);
                     if why.is_some() { log.admits_denial() } else { log.takes_this_read() }
                 }
             };
@@ -216,19 +225,20 @@ impl Shared {
             }
             // A query may have secrets, and the error of a caveat its values.
             let path = original.target.split('?').next().unwrap_or_default();
-            let request = json!({ "method": cut(original.method), "host": original.host.map(cut), "path": cut(path) });
-            let mut what = json!({ "request": request });
-            if let Some(why) = why.filter(|_| record.question.is_none() || matches!(own, Verdict::Unavailable(_))) {
-                what["why"] = cut(why).into();
-            }
-            if let Some(question) = &record.question {
-                what["check"] = question_text(question).into();
-            }
-            if is_shadow {
-                what["mode"] = "shadow".into();
-            }
+            let request = HttpRequest { method: cut(original.method), host: original.host.map(cut), path: cut(path) };
+            let why = why.filter(|_| record.question.is_none() || matches!(own, Verdict::Unavailable(_)));
+            let mode = is_shadow.then(|| GatewayRequest::SHADOW.to_owned());
+            let gateway = GatewayRequest { request, why: why.map(|why| cut(why)), mode };
+            let what = match &record.question {
+                Some(question) => {
+                    let check = question_text(question);
+                    RequestSummary::Check { check, context: None, brought: None, gateway: Some(Box::new(gateway)) }
+                }
+                None => RequestSummary::Gateway(gateway),
+            };
             record.take_request_id(original.headers);
-            (record.what, record.is_shadow) = (Some(what), is_shadow);
+            record.what = Some(Box::new(what));
+            record.is_shadow = is_shadow;
         });
     }
 }

@@ -40,7 +40,10 @@ pub struct ClusterEndpoints {
 /// Hides the key, so that it never reaches a log.
 impl std::fmt::Debug for ClusterEndpoints {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClusterEndpoints").field("nodes", &self.nodes).field("store", &self.store).finish_non_exhaustive()
+        f.debug_struct("ClusterEndpoints")
+            .field("nodes", &self.nodes)
+            .field("store", &self.store)
+            .finish_non_exhaustive()
     }
 }
 

@@ -8,9 +8,8 @@ use std::future::Future;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use quorate_audit::{AuditPolicy, Decisions};
+use quorate_audit::{AnswerSummary, AuditPolicy, Decisions, RequestSummary};
 use quorate_core::model::StoreUlid;
-use serde_json::{Value, json};
 
 /// The maximum number of further lines of one change.
 const MAX_PARTS: usize = 2048;
@@ -32,12 +31,12 @@ pub struct RequestAttributes {
     pub effect: Option<u64>,
     /// Whether the effect was that of an earlier call under the same idempotency key.
     pub repetition: Option<bool>,
-    /// The request, if the call is recorded.
-    pub what: Option<Value>,
+    /// The request, if the call is recorded. Boxed, since the future of every call contains these notes.
+    pub what: Option<Box<RequestSummary>>,
     /// The answer, if the call is recorded.
-    pub answer: Option<Value>,
+    pub answer: Option<Box<AnswerSummary>>,
     /// What a change did that does not fit into one line, each part with the index of its log entry.
-    pub parts: Vec<(u64, Value)>,
+    pub parts: Vec<(u64, RequestSummary)>,
     /// The decisions, if the call is a check and there is an audit log.
     pub decisions: Option<Box<Decisions>>,
     /// What may be recorded, if the call is.
@@ -106,12 +105,13 @@ pub fn with_decisions<T>(visit: impl FnOnce(&mut Decisions) -> T) -> Option<T> {
 }
 
 /// Notes what the entry at `index` has changed, in parts that each fit into a line.
-pub fn note_parts(index: u64, parts: Vec<Value>) {
+pub fn note_parts(index: u64, parts: Vec<RequestSummary>) {
     note(|notes| {
-        let room = (MAX_PARTS + 1).saturating_sub(notes.parts.len());
-        notes.parts.extend(parts.into_iter().take(room).map(|part| (index, part)));
+        let free_parts = (MAX_PARTS + 1).saturating_sub(notes.parts.len());
+        notes.parts.extend(parts.into_iter().take(free_parts).map(|part| (index, part)));
         if let Some((_, last)) = notes.parts.get_mut(MAX_PARTS) {
-            *last = json!({ "left_out": "the call changed more than its lines can hold" });
+            *last =
+                RequestSummary::PartsLeftOut { left_out: "the call changed more than its lines can hold".to_owned() };
         }
     });
 }
@@ -120,11 +120,12 @@ pub fn note_parts(index: u64, parts: Vec<Value>) {
 #[must_use]
 pub fn to_record() -> RequestAttributes {
     let taken = NOTES.try_with(|notes| {
-        let (what, answer, parts, decisions) = {
-            let mut notes = notes.borrow_mut();
-            (notes.what.take(), notes.answer.take(), std::mem::take(&mut notes.parts), notes.decisions.take())
-        };
-        RequestAttributes { what, answer, parts, decisions, ..notes.borrow().clone() }
+        let mut notes = notes.borrow_mut();
+        let what = notes.what.take();
+        let answer = notes.answer.take();
+        let parts = std::mem::take(&mut notes.parts);
+        let decisions = notes.decisions.take();
+        RequestAttributes { what, answer, parts, decisions, ..notes.clone() }
     });
     taken.unwrap_or(RequestAttributes::NONE)
 }
@@ -168,17 +169,17 @@ fn is_recorded() -> bool {
 }
 
 /// Notes the request. Calls `what` only if the call is recorded.
-pub fn note_what(what: impl FnOnce() -> Value) {
+pub fn note_what<R: Into<RequestSummary>>(what: impl FnOnce() -> R) {
     if is_recorded() {
-        let what = what();
+        let what = Box::new(what().into());
         note(|notes| notes.what = Some(what));
     }
 }
 
 /// Notes the answer. Calls `answer` only if the call is recorded.
-pub fn note_answer(answer: impl FnOnce() -> Value) {
+pub fn note_answer(answer: impl FnOnce() -> AnswerSummary) {
     if is_recorded() {
-        let answer = answer();
+        let answer = Box::new(answer());
         note(|notes| notes.answer = Some(answer));
     }
 }
@@ -196,7 +197,7 @@ mod tests {
                 begin_record(&Arc::default());
                 note_consistency(name);
                 note_view(index - 1);
-                note_what(|| json!(index));
+                note_what(|| RequestSummary::check(index.to_string()));
                 tokio::task::yield_now().await;
                 note_effect(index, false);
                 note_effect(index + 1, false);
@@ -208,7 +209,10 @@ mod tests {
         let both = futures::join!(change("full", 1), change("exact", 5));
         for ((notes, consistency), (name, index)) in [both.0, both.1].into_iter().zip([("full", 1), ("exact", 5)]) {
             assert_eq!((consistency, notes.consistency), (name, name));
-            assert_eq!((notes.what, notes.read_at), (Some(json!(index)), Some(index - 1)));
+            assert_eq!(
+                (notes.what, notes.read_at),
+                (Some(Box::new(RequestSummary::check(index.to_string()))), Some(index - 1))
+            );
             assert_eq!((notes.first_effect, notes.effect), (Some(index), Some(index + 1)));
         }
         assert_eq!(noted(RequestAttributes::index), None, "nobody reads here");
@@ -217,12 +221,12 @@ mod tests {
     #[tokio::test]
     async fn what_is_not_recorded_is_not_put_into_words() {
         let silent = async {
-            note_what(|| panic!("nobody records"));
+            note_what::<RequestSummary>(|| panic!("nobody records"));
             note_answer(|| panic!("nobody records"));
             to_record()
         };
         assert_eq!(with_notes(silent).await.0, RequestAttributes::NONE);
-        note_what(|| panic!("there is no call"));
+        note_what::<RequestSummary>(|| panic!("there is no call"));
     }
 
     /// If a client cancels a call, the recorder reads the notes while the call's future is dropped.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message as _;
+use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_core::model::{Error, ErrorCode, PlaceName};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_runtime::telemetry::{Latency, Sample};
@@ -15,7 +16,6 @@ use quorate_service::{
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::cluster_service_server::ClusterService;
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
@@ -49,10 +49,10 @@ impl Cluster {
         else {
             return Err(to_status(Error::new(ErrorCode::Internal, "a transfer is no change of one member")));
         };
-        note_what(|| json!({ "node_id": node_id }));
+        note_what(|| AdminRequest::Member { node_id });
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
-        note_answer(|| json!({ "changed": changed }));
+        note_answer(|| AnswerSummary::MemberChanged { changed });
         Ok(changed)
     }
 }
@@ -63,7 +63,7 @@ impl ClusterService for Cluster {
 
     async fn init(&self, _: Request<wire::InitRequest>) -> Result<Response<wire::InitResponse>, Status> {
         let formed = self.admin.init().await.map_err(to_status)?;
-        note_answer(|| json!({ "lineage": lineage_text(formed.lineage), "node_id": formed.node_id }));
+        note_answer(|| AnswerSummary::ClusterFormed { lineage: lineage_text(formed.lineage), node_id: formed.node_id });
         Ok(Response::new(wire::InitResponse { lineage: lineage_text(formed.lineage), node_id: formed.node_id }))
     }
 
@@ -106,10 +106,10 @@ impl ClusterService for Cluster {
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
-        note_what(|| json!({ "to": to }));
+        note_what(|| AdminRequest::TransferLeader { to });
         let done = self.admin.change_members(MemberChange::TransferLeader { to }, deadline).await.map_err(to_status)?;
         let MemberChangeResult { leader, term, changed } = done;
-        note_answer(|| json!({ "leader": leader, "term": term, "changed": changed }));
+        note_answer(|| AnswerSummary::LeaderTransferred { leader, term, changed });
         Ok(Response::new(wire::TransferLeaderResponse { leader_id: leader, term, changed }))
     }
 
@@ -140,7 +140,7 @@ impl ClusterService for Cluster {
             0 => self.admin.status().await.map_err(to_status)?.highest_level,
             to => FeatureLevel::new(to),
         };
-        note_what(|| json!({ "feature_level": to.number() }));
+        note_what(|| AdminRequest::Upgrade { feature_level: to.number() });
         let change = MemberChange::RaiseLevel { to };
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
@@ -156,14 +156,14 @@ impl ClusterService for Cluster {
             "" => None,
             name => Some(PlaceName::new(name).map_err(|error| to_status(error.into()))?),
         };
-        note_what(|| json!({ "home_region": region.as_ref().map(ToString::to_string) }));
+        note_what(|| AdminRequest::HomeRegion { home_region: region.as_ref().map(ToString::to_string) });
         let changed = self.admin.set_home_region(region, deadline).await.map_err(to_status)?;
         Ok(Response::new(wire::SetHomeRegionResponse { changed }))
     }
 
     async fn snapshot(&self, _: Request<wire::SnapshotRequest>) -> Result<Response<wire::SnapshotResponse>, Status> {
         let taken = self.admin.snapshot().await.map_err(to_status)?;
-        note_answer(|| json!({ "snapshot": taken.snapshot.index(), "purged": taken.purged.index() }));
+        note_answer(|| AnswerSummary::Snapshot { snapshot: taken.snapshot.index(), purged: taken.purged.index() });
         Ok(Response::new(wire::SnapshotResponse {
             snapshot_index: taken.snapshot.index(),
             purged_index: taken.purged.index(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http::Extensions;
+use quorate_audit::AdminRequest;
 use quorate_convert::{Zookie, from_suspension_update, from_tuple, to_questions};
 use quorate_core::model::{
     EnforcementMode, EnforcementModes, Error, ErrorCode, PointName, Revision, RolloutBy, RolloutShare,
@@ -20,7 +21,6 @@ use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
-use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -97,7 +97,7 @@ impl EdgeService for Edge {
         let setting = to_setting(request.mode(), request.share).map_err(to_status)?;
         note_what(|| {
             let mode = setting.map_or_else(|| "default".to_owned(), |it| format!("{} for {}", it.mode, it.share));
-            json!({ "type": resource_type.as_str(), "mode": mode })
+            AdminRequest::PointMode { r#type: resource_type.as_str().to_owned(), mode }
         });
         binding.require(&resource_type).map_err(to_status)?;
         let zookie = self.services.enforcement.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
@@ -111,7 +111,7 @@ impl EdgeService for Edge {
     ) -> Result<Response<wire::RemovePointResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let instance = request.into_inner().instance;
-        note_what(|| json!({ "point": format!("{instance:016x}") }));
+        note_what(|| AdminRequest::RemovePoint { point: format!("{instance:016x}") });
         self.services.enforcement.remove_point(call, instance).await.map_err(to_status)?;
         Ok(Response::new(wire::RemovePointResponse {}))
     }

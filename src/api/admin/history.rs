@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple};
 use quorate_core::model::{Author, Error, ErrorCode, Tuple, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{LoggedTuple, ReadLog, Services, TupleLog, Undo, UndoAnswer, UndoResult};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::history_service_server::HistoryService;
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
@@ -62,7 +62,7 @@ impl HistoryService for History {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
-        note_what(|| json!({ "undo": undo.zookie, "dry_run": undo.dry_run }));
+        note_what(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
         let UndoAnswer { tuples, write, cursor, zookie } =
             self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
@@ -79,7 +79,7 @@ impl HistoryService for History {
 }
 
 /// What an undo changes, for the audit log.
-fn changes(tuples: &[(Tuple, UndoResult)]) -> serde_json::Value {
+fn changes(tuples: &[(Tuple, UndoResult)]) -> AnswerSummary {
     let mut seen = summary::TruncatedList::default();
     for (tuple, result) in tuples {
         if matches!(result, UndoResult::Restored | UndoResult::Deleted) {
@@ -87,7 +87,7 @@ fn changes(tuples: &[(Tuple, UndoResult)]) -> serde_json::Value {
             seen.add(|| format!("{kind} {}", summary::tuple(tuple)));
         }
     }
-    seen.to_value("updates")
+    AnswerSummary::Undo { updates: seen.shown().to_vec(), size: seen.size() }
 }
 
 fn to_undo(request: wire::UndoRelationshipsRequest) -> Result<Undo, Error> {

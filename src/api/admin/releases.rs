@@ -1,5 +1,6 @@
 //! The calls of `quorate.v1.SchemaVersionService` that change which schema versions exist, and which clients get which.
 
+use quorate_audit::AdminRequest;
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, Rollout, RolloutBy, RolloutShare, SchemaVersionId};
 use quorate_runtime::request_attributes::note_what;
@@ -34,7 +35,7 @@ pub(super) async fn release(
 ) -> Answer<wire::ReleaseSchemaResponse> {
     let call = call(services, &request).await?;
     let version = to_version(&request.into_inner().version)?;
-    note_what(|| summary::schema_version(Some(version), None));
+    note_what(|| summary::schema_version(version, None));
     let zookie = services.releases.release_schema(call, version).await.map_err(to_status)?.zookie.encode();
     Ok(Response::new(wire::ReleaseSchemaResponse { zookie }))
 }
@@ -45,7 +46,7 @@ pub(super) async fn retire(
 ) -> Answer<wire::RetireSchemaResponse> {
     let call = call(services, &request).await?;
     let version = to_version(&request.into_inner().version)?;
-    note_what(|| summary::schema_version(Some(version), None));
+    note_what(|| summary::schema_version(version, None));
     let zookie = services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie.encode();
     Ok(Response::new(wire::RetireSchemaResponse { zookie }))
 }
@@ -76,7 +77,7 @@ pub(super) async fn start(
     };
     let version = to_version(&request.version)?;
     let share = to_share(request.share)?;
-    note_what(|| summary::schema_version(Some(version), Some(share)));
+    note_what(|| summary::schema_version(version, Some(share)));
     let zookie = services.releases.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::StartRolloutResponse { zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
@@ -89,7 +90,7 @@ pub(super) async fn step(
     let call = call(services, &request).await?;
     let awaits = awaits(request.metadata())?;
     let share = to_share(request.into_inner().share)?;
-    note_what(|| summary::schema_version(None, Some(share)));
+    note_what(|| AdminRequest::RolloutShare { share: share.to_string() });
     let (version, zookie) = noted_version(services.releases.step_rollout(call, share).await)?;
     let response = Response::new(wire::StepRolloutResponse { version, zookie: zookie.encode() });
     Ok(awaits.answer(services, call, zookie, response).await)
@@ -121,7 +122,7 @@ pub(super) async fn stop(
 /// audit log.
 fn noted_version(done: Result<ReleasedSchema, Error>) -> Result<(String, Zookie), Status> {
     let ReleasedSchema { version, zookie, .. } = done.map_err(to_status)?;
-    note_what(|| summary::schema_version(Some(version), None));
+    note_what(|| summary::schema_version(version, None));
     Ok((version.to_string(), zookie))
 }
 

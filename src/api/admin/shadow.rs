@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::{ProofForm, ProofRecipient, to_check_items};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::{note_answer, note_what};
@@ -12,7 +13,6 @@ use quorate_service::{
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::other_schema::Schema;
 use quorate_wire::quorate::v1::schema_shadow_service_server::SchemaShadowService;
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::authzed::{call, from_answered, to_consistency};
@@ -43,7 +43,7 @@ impl SchemaShadowService for Shadows {
         let other = to_other(schema).map_err(to_status)?;
         let share = RolloutShare::new(share).filter(|share| *share != RolloutShare::NONE);
         let share = share.ok_or_else(|| to_status(Error::new(ErrorCode::InvalidArgument, SHARE)))?;
-        note_what(|| json!({ "shadow": name_of(&other), "share": share.to_string() }));
+        note_what(|| AdminRequest::Shadow { shadow: name_of(&other), share: share.to_string() });
         let tried = self.services.shadows.start_shadow(call, other, share).await.map_err(to_status)?;
         Ok(Response::new(wire::StartShadowResponse { shadow: Some(from_tried(tried)) }))
     }
@@ -54,7 +54,7 @@ impl SchemaShadowService for Shadows {
     ) -> Result<Response<wire::StopShadowResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let stopped = self.services.shadows.stop_shadow(call).await.map_err(to_status)?;
-        note_answer(|| json!({ "stopped": stopped.as_ref().map(|tried| &tried.name) }));
+        note_answer(|| AnswerSummary::ShadowStopped { stopped: stopped.as_ref().map(|tried| tried.name.clone()) });
         Ok(Response::new(wire::StopShadowResponse { shadow: stopped.map(from_tried) }))
     }
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, StoreName, StoreRecord, StoreRef};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{CreatedStore, Services, StoreList};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::authzed::of_cluster;
@@ -59,7 +59,10 @@ impl StoreService for Stores {
         let wire::CreateStoreRequest { name, language } = request.into_inner();
         let name = to_name(&name).map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
-        note_what(|| json!({ "name": name.as_str(), "language": language.name() }));
+        note_what(|| AdminRequest::CreateStore {
+            name: name.as_str().to_owned(),
+            language: language.name().to_owned(),
+        });
         let created = self.services.stores.create_store(call, name, language).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
@@ -71,7 +74,7 @@ impl StoreService for Stores {
     ) -> Result<Response<wire::DeleteStoreResponse>, Status> {
         let call = of_cluster(&self.services, &request);
         let called: StoreRef = request.into_inner().store.parse().map_err(|error| to_status(Error::from(error)))?;
-        note_what(|| json!({ "store": called.to_string() }));
+        note_what(|| AdminRequest::DeleteStore { store: called.to_string() });
         let (store, zookie) = self.services.stores.delete_store(call, &called).await.map_err(to_status)?;
         Ok(Response::new(wire::DeleteStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }

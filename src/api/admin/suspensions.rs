@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_audit::{AnswerSummary, RequestSummary, SuspensionSummary};
 use quorate_convert::{from_object, from_timestamp, to_timestamp};
 use quorate_core::model::{Error, ErrorCode, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits};
 use quorate_runtime::request_attributes::{note_answer, note_what};
@@ -10,7 +11,6 @@ use quorate_service::{Call, ListedSuspension, Services, SuspensionPosition};
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
-use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary::TruncatedList;
@@ -56,10 +56,9 @@ impl SuspensionService for Suspensions {
         let key = called(&request).and_then(|called| called.key.as_deref()).unwrap_or_default().to_owned();
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_what(|| {
-            let mut what = summary(&subjects, asked.all_stores, origin.as_ref());
-            what["reason"] = asked.reason.chars().take(limits::SUSPENSION_REASON_BYTES).collect::<String>().into();
-            what["until"] = json!(until.map(|until| from_timestamp(until).to_string()));
-            what
+            let reason = asked.reason.chars().take(limits::SUSPENSION_REASON_BYTES).collect();
+            let until = until.map(|until| from_timestamp(until).to_string());
+            summary(&subjects, asked.all_stores, origin.as_ref(), Some(SuspensionSummary { reason, until }))
         });
         binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
@@ -76,11 +75,11 @@ impl SuspensionService for Suspensions {
         let call = self.call(&request, asked.all_stores).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
-        note_what(|| summary(&subjects, asked.all_stores, origin.as_ref()));
+        note_what(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));
         binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let answer =
             self.services.suspensions.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
-        note_answer(|| json!({ "ended": answer.ended }));
+        note_answer(|| AnswerSummary::Resumed { ended: answer.ended });
         let response = Response::new(wire::ResumeResponse {
             zookie: answer.zookie.encode(),
             ended: u32::try_from(answer.ended).unwrap_or(u32::MAX),
@@ -145,13 +144,15 @@ fn to_position(token: &str) -> Result<Option<SuspensionPosition>, Error> {
 }
 
 /// What the audit log has of both changes.
-fn summary(subjects: &BTreeSet<ObjectRef>, all_stores: bool, origin: Option<&SourceName>) -> Value {
-    let mut list = TruncatedList::default();
-    subjects.iter().for_each(|subject| list.add(|| subject.to_string()));
-    let mut what = list.to_value("subjects");
-    what["all_stores"] = all_stores.into();
-    what["origin"] = json!(origin.map(SourceName::as_str));
-    what
+fn summary(
+    subjects: &BTreeSet<ObjectRef>,
+    all_stores: bool,
+    origin: Option<&SourceName>,
+    terms: Option<SuspensionSummary>,
+) -> RequestSummary {
+    let list = TruncatedList::from_items(subjects, ToString::to_string);
+    let origin = origin.map(|origin| origin.as_str().to_owned());
+    RequestSummary::Suspension { subjects: list.shown().to_vec(), size: list.size(), all_stores, origin, terms }
 }
 
 /// Converts a suspension. A key that `is_bound` to stores does not learn who suspended in all of them, nor why.

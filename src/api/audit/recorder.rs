@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
-use quorate_audit::{ACTOR, AuditLog, AuditWriteFailed, Caller, Kind, Line, Outcome, QueueSlot, actor};
+use quorate_audit::{ACTOR, AuditLog, AuditWriteFailed, Caller, Kind, Line, Outcome, QueueSlot, RequestSummary, actor};
 use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_runtime::request_attributes::{
     RequestAttributes, begin_decisions, begin_record, note_key, to_record, with_decisions,
 };
 use quorate_runtime::security::{ConnectionHandle, TokenIdentity};
 use quorate_service::ClusterAdmin;
-use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
@@ -117,9 +116,9 @@ fn line(inner: &Inner, kind: Kind, caller: Caller, notes: RequestAttributes, end
     Line {
         node: inner.node.position().map(|position| position.node_id),
         store: notes.store.map(|store| store.to_string()),
-        what: notes.what,
+        what: notes.what.map(|what| *what),
         consistency: is_read.then_some(notes.consistency),
-        answer: notes.answer,
+        answer: notes.answer.map(|answer| *answer),
         outcome,
         code,
         reason,
@@ -131,13 +130,14 @@ fn line(inner: &Inner, kind: Kind, caller: Caller, notes: RequestAttributes, end
 }
 
 /// The lines of a call: its first one, with the first part if that is about the same entry, and one for each other part.
-fn with_parts(mut first: Line, parts: Vec<(u64, Value)>) -> Vec<Line> {
+fn with_parts(mut first: Line, parts: Vec<(u64, RequestSummary)>) -> Vec<Line> {
     let mut parts = parts.into_iter().peekable();
     let bare = parts.peek().map(|_| Line { what: None, answer: None, first_index: None, ..first.clone() });
-    if let Some(Value::Object(what)) = &mut first.what
-        && let Some((_, Value::Object(part))) = parts.next_if(|(index, _)| first.index == Some(*index))
+    if let Some(RequestSummary::Source { rows, .. }) = &mut first.what
+        && let Some((_, RequestSummary::Source { rows: changed, .. })) =
+            parts.next_if(|(index, _)| first.index == Some(*index))
     {
-        what.extend(part);
+        *rows = changed;
     }
     let further = parts.zip(2..).filter_map(|((index, what), part)| {
         Some(Line { what: Some(what), index: Some(index), part: Some(part), ..bare.clone()? })
@@ -431,7 +431,7 @@ mod tests {
 
     use quorate_audit::AuditOptions;
     use quorate_core::model::{Error, ErrorCode};
-    use serde_json::json;
+    use serde_json::{Value, json};
     use tonic::Code;
 
     use super::*;

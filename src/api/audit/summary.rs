@@ -1,24 +1,21 @@
 //! The content of a request, as recorded in the audit log. Long lists are truncated, with the number of omitted items.
 //! Metadata are not recorded, and values of caveats only as far as the operator allows.
 
-use quorate_audit::{NameSet, question_text as question, relationship_text};
+use std::fmt::Display;
+
+use quorate_audit::{
+    AdminRequest, ExportScope, FilterSummary, Lookup, NameSet, RequestSummary, SchemaDigest, question_text,
+    relationship_text,
+};
 pub(crate) use quorate_audit::{TruncatedList, resource_lookup as resources, subject_lookup as subjects};
 use quorate_core::model::{
     Floor, IdempotencyKey, RolloutShare, SchemaVersionId, Tuple, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
 use quorate_runtime::request_attributes::recording_policy;
 use quorate_service::{CheckItem, DeleteTuples, WriteTuples};
-use serde_json::{Value, json};
 
-/// The maximum number of bytes of a text that the client chose.
-const TEXT: usize = 256;
-
-fn with(mut value: Value, more: &[(&str, Value)]) -> Value {
-    if let Value::Object(fields) = &mut value {
-        fields.extend(more.iter().filter(|(_, v)| !v.is_null()).map(|(name, v)| ((*name).to_owned(), v.clone())));
-    }
-    value
-}
+/// The maximum length of the address of a peer, which the client chose.
+const MAX_PEER_CHARACTERS: usize = 256;
 
 /// A relationship, with its qualifiers.
 pub(crate) fn tuple(tuple: &Tuple) -> String {
@@ -27,22 +24,16 @@ pub(crate) fn tuple(tuple: &Tuple) -> String {
 }
 
 /// A question with contextual relationships.
-pub(crate) fn with_contextual(question: Value, tuples: &[Tuple]) -> Value {
-    let tuples =
-        if tuples.is_empty() { Value::Null } else { TruncatedList::of(tuples, tuple).to_value("relationships") };
-    with(question, &[("brought", tuples)])
+pub(crate) fn with_contextual(question: RequestSummary, tuples: &[Tuple]) -> RequestSummary {
+    question.with_contextual(&TruncatedList::from_items(tuples, tuple))
 }
 
-fn idempotency(key: Option<&IdempotencyKey>) -> Value {
-    key.map_or(Value::Null, |key| key.as_str().into())
-}
-
-fn count(items: usize) -> Value {
-    if items == 0 { Value::Null } else { items.into() }
+fn key_text(key: Option<&IdempotencyKey>) -> Option<String> {
+    key.map(|key| key.as_str().to_owned())
 }
 
 /// A write.
-pub(crate) fn write(request: &WriteTuples) -> Value {
+pub(crate) fn write(request: &WriteTuples) -> RequestSummary {
     let update = |TupleUpdate { kind, tuple: changed }: &TupleUpdate| {
         let kind = match kind {
             UpdateKind::Create | UpdateKind::CreateValue => "create",
@@ -51,89 +42,84 @@ pub(crate) fn write(request: &WriteTuples) -> Value {
         };
         format!("{kind} {}", tuple(changed))
     };
-    let value = TruncatedList::of(&request.updates, update).to_value("relationships");
-    let preconditions = count(request.preconditions.len());
-    let key = idempotency(request.key.as_ref());
-    with(value, &[("preconditions", preconditions), ("idempotency_key", key)])
+    let updates = TruncatedList::from_items(&request.updates, update);
+    RequestSummary::Write {
+        relationships: updates.shown().to_vec(),
+        size: updates.size(),
+        preconditions: request.preconditions.len(),
+        idempotency_key: key_text(request.key.as_ref()),
+    }
 }
 
 /// A deletion by filter.
-pub(crate) fn delete(request: &DeleteTuples) -> Value {
-    let preconditions = count(request.preconditions.len());
-    let key = idempotency(request.key.as_ref());
-    let value = json!({ "delete": filter(&request.filter) });
-    with(value, &[("limit", count(request.limit)), ("preconditions", preconditions), ("idempotency_key", key)])
-}
-
-/// A filter, without the parts that are not set.
-pub(crate) fn filter(filter: &TupleFilter) -> Value {
-    fn without_nulls(value: Value) -> Value {
-        match value {
-            Value::Object(fields) => {
-                let set = fields.into_iter().filter(|(_, value)| !value.is_null());
-                Value::Object(set.map(|(name, value)| (name, without_nulls(value))).collect())
-            }
-            other => other,
-        }
+pub(crate) fn delete(request: &DeleteTuples) -> RequestSummary {
+    RequestSummary::Delete {
+        delete: FilterSummary::from(&request.filter),
+        limit: request.limit,
+        preconditions: request.preconditions.len(),
+        idempotency_key: key_text(request.key.as_ref()),
     }
-    serde_json::to_value(filter).map_or(Value::Null, without_nulls)
 }
 
 /// A schema, by its digest.
-pub(crate) fn schema(text: &str, key: Option<&IdempotencyKey>) -> Value {
-    let digest = blake3::hash(text.as_bytes()).to_hex().to_string();
-    let value = json!({ "schema": { "blake3": digest, "bytes": text.len() } });
-    with(value, &[("idempotency_key", idempotency(key))])
+pub(crate) fn schema(text: &str, key: Option<&IdempotencyKey>) -> AdminRequest {
+    let schema = SchemaDigest { blake3: blake3::hash(text.as_bytes()).to_hex().to_string(), bytes: text.len() };
+    AdminRequest::Schema { schema, idempotency_key: key_text(key) }
 }
 
 /// A version of a schema, and the share of requests for it.
-pub(crate) fn schema_version(version: Option<SchemaVersionId>, share: Option<RolloutShare>) -> Value {
-    let text = |value: Option<String>| value.map_or(Value::Null, Value::from);
-    let version = text(version.map(|it| it.to_string()));
-    let share = text(share.map(|it| it.to_string()));
-    with(json!({}), &[("schema_version", version), ("share", share)])
+pub(crate) fn schema_version(version: SchemaVersionId, share: Option<RolloutShare>) -> AdminRequest {
+    AdminRequest::SchemaVersion { schema_version: version.to_string(), share: share.map(|share| share.to_string()) }
 }
 
 /// A change to a counter; without a filter it is unregistered.
-pub(crate) fn counter(name: &str, counted: Option<&TupleFilter>, key: Option<&IdempotencyKey>) -> Value {
-    let value = json!({ "counter": name });
-    with(value, &[("filter", counted.map_or(Value::Null, filter)), ("idempotency_key", idempotency(key))])
+pub(crate) fn counter(name: &str, filter: Option<&TupleFilter>, key: Option<&IdempotencyKey>) -> AdminRequest {
+    let filter = filter.map(|filter| Box::new(filter.into()));
+    AdminRequest::Counter { counter: name.to_owned(), filter, idempotency_key: key_text(key) }
 }
 
 /// The new set of all floors of the store.
-pub(crate) fn floors<'a>(floors: impl Iterator<Item = (&'a TypeName, &'a Floor)>) -> Value {
-    TruncatedList::of(floors, |(name, floor)| format!("{name}={floor}")).to_value("floors")
+pub(crate) fn floors<'a>(floors: impl Iterator<Item = (&'a TypeName, &'a Floor)>) -> AdminRequest {
+    let floors = TruncatedList::from_items(floors, |(name, floor)| format!("{name}={floor}"));
+    AdminRequest::Floors { floors: floors.shown().to_vec(), size: floors.size() }
 }
 
 /// A join.
-pub(crate) fn join(peers: &[String], learner: bool) -> Value {
-    let peers = TruncatedList::of(peers, |peer| peer.chars().take(TEXT).collect());
-    with(peers.to_value("peers"), &[("learner", learner.into())])
+pub(crate) fn join(peers: &[String], learner: bool) -> AdminRequest {
+    let peers = TruncatedList::from_items(peers, |peer| peer.chars().take(MAX_PEER_CHARACTERS).collect());
+    AdminRequest::Join { peers: peers.shown().to_vec(), size: peers.size(), learner }
 }
 
 /// A check.
-pub(crate) fn check(item: &CheckItem) -> Value {
-    json!({ "check": question(item) })
+pub(crate) fn check(item: &CheckItem) -> RequestSummary {
+    RequestSummary::check(question_text(item))
 }
 
 /// Many checks.
-pub(crate) fn checks(items: &[CheckItem]) -> Value {
-    TruncatedList::of(items, question).to_value("checks")
+pub(crate) fn checks(items: &[CheckItem]) -> RequestSummary {
+    RequestSummary::checks(&TruncatedList::from_items(items, question_text))
+}
+
+/// An expansion.
+pub(crate) fn expand(resource: &impl Display, permission: &impl Display) -> RequestSummary {
+    Lookup::Expand { expand: format!("{resource}#{permission}") }.into()
 }
 
 /// A read.
-pub(crate) fn read(of: &TupleFilter) -> Value {
-    json!({ "read": filter(of) })
+pub(crate) fn read(filter: &TupleFilter) -> RequestSummary {
+    RequestSummary::Read { read: filter.into() }
 }
 
 /// An export.
-pub(crate) fn export(of: Option<&TupleFilter>) -> Value {
-    json!({ "export": of.map_or_else(|| Value::from("everything"), filter) })
+pub(crate) fn export(filter: Option<&TupleFilter>) -> RequestSummary {
+    let export = filter.map_or(ExportScope::Everything, |filter| ExportScope::Filter(Box::new(filter.into())));
+    RequestSummary::Export { export }
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{CaveatUse, ObjectRef, Qualifiers, RelationName, SubjectRef, TimestampMs, TupleKey};
+    use serde_json::json;
 
     use super::*;
 
@@ -152,7 +138,7 @@ mod tests {
     fn a_long_write_is_counted_and_cut() {
         let update = |number| TupleUpdate { kind: UpdateKind::Touch, tuple: relationship(number, None) };
         let request = WriteTuples { updates: (0..1000).map(update).collect(), ..WriteTuples::default() };
-        let value = write(&request);
+        let value = json!(write(&request));
         assert_eq!((&value["count"], &value["left_out"]), (&json!(1000), &json!(900)));
         assert_eq!(value["relationships"][99], "touch document:99#viewer@user:tom");
         assert!(value.get("preconditions").is_none() && value.get("idempotency_key").is_none());
@@ -162,14 +148,14 @@ mod tests {
     fn what_qualifies_a_relationship_is_named_and_its_values_are_not_told() {
         let text = tuple(&relationship(1, Some("by_pin")));
         assert_eq!(text, "document:1#viewer@user:tom[by_pin][expires at 7 ms]");
-        let long = TruncatedList::of([1, 2], |_| "x".repeat(quorate_audit::LIST_BYTES)).to_value("texts");
-        assert_eq!((long["texts"].as_array().map(Vec::len), &long["left_out"]), (Some(1), &json!(1)));
+        let long = TruncatedList::from_items([1, 2], |_| "x".repeat(quorate_audit::LIST_BYTES));
+        assert_eq!((long.shown().len(), long.size().left_out), (1, 1));
     }
 
     #[test]
     fn a_filter_tells_what_is_set() {
         let set = TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() };
-        assert_eq!(filter(&set), json!({ "resource_type": "document" }));
+        assert_eq!(json!(read(&set)), json!({ "read": { "resource_type": "document" } }));
     }
 
     #[test]
@@ -181,8 +167,8 @@ mod tests {
             subject: key.subject,
             context: quorate_core::caveat::CaveatContext::from_json_text(r#"{"pin":"1234"}"#).expect("a context"),
         };
-        assert_eq!(check(&item), json!({ "check": "document:1#viewer@user:tom" }));
-        let told = schema("definition secret {}", None).to_string();
+        assert_eq!(json!(check(&item)), json!({ "check": "document:1#viewer@user:tom" }));
+        let told = json!(schema("definition secret {}", None)).to_string();
         assert!(!told.contains("secret") && told.contains("\"bytes\":20"), "{told}");
     }
 }

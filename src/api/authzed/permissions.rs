@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use http::{Extensions, HeaderMap, HeaderName};
+use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{ProofForm, ProofRecipient, to_check_item, to_check_items};
 use quorate_core::model::Error;
 use quorate_runtime::request_attributes::{note_answer, note_what};
@@ -18,7 +19,6 @@ use quorate_wire::authzed::v1::{
     LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse, WriteRelationshipsRequest,
     WriteRelationshipsResponse,
 };
-use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
@@ -62,7 +62,7 @@ impl Permissions {
         let batches = messages.map(move |message| convert::to_import(call.language, message)).inspect(move |batch| {
             note_what(|| {
                 batch.iter().flatten().for_each(|tuple| seen.add(|| format!("create {}", summary::tuple(tuple))));
-                seen.to_value("relationships")
+                RequestSummary::write(&seen)
             });
         });
         let batches = batches.map(move |batch| {
@@ -123,7 +123,7 @@ impl PermissionsService for Permissions {
         binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
         binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
         let deleted = self.services.tuples.delete_tuples(call, delete).await.map_err(to_status)?;
-        note_answer(|| json!({ "deleted": deleted.count, "partial": deleted.partial }));
+        note_answer(|| AnswerSummary::Deleted { deleted: deleted.count, partial: deleted.partial });
         let zookie = deleted.zookie;
         let replayed = deleted.replayed;
         let response = answer(convert::from_delete(deleted), replayed);
@@ -165,7 +165,7 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (consistency, resource, permission) =
             convert::to_expand(call.language, request.into_inner()).map_err(to_status)?;
-        note_what(|| summary::with_contextual(json!({ "expand": format!("{resource}#{permission}") }), &contextual));
+        note_what(|| summary::with_contextual(summary::expand(&resource, &permission), &contextual));
         binding.require(&resource.object_type).map_err(to_status)?;
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
         let mut answer = self.services.lookups.expand(call, state, resource, permission).await.map_err(to_status)?;

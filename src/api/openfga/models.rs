@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
+use quorate_audit::AdminRequest;
 use quorate_core::schema::openfga::Model;
 use quorate_runtime::log_error;
 use quorate_runtime::request_attributes::note_what;
@@ -13,7 +14,6 @@ use quorate_wire::openfga::v1::{
     Assertion, Assertions, AuthorizationModel, ErrorCode, InternalErrorCode, ReadAssertionsRequest,
     ReadAssertionsResponse, WriteAssertionsRequest, WriteAssertionsResponse, WriteAuthorizationModelRequest,
 };
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use super::convert::{invalid, to_request_context, to_tuple};
@@ -92,7 +92,7 @@ pub(super) async fn write(
         return Err(too_many("bytes", ASSERTIONS_BYTES));
     }
     let bytes = assertions.encode_to_vec();
-    note_what(|| json!({ "model": model.to_string(), "assertions": assertions.assertions.len() }));
+    note_what(|| AdminRequest::Assertions { model: model.to_string(), assertions: assertions.assertions.len() });
     let asserted: Vec<CheckQuery> = assertions.assertions.into_iter().map(to_asserted).collect::<Result<_, _>>()?;
     let written = services.openfga.write_assertions(call, model, &asserted, bytes).await;
     let written = written.map_err(|problem| RequestKind::Write.refuse(problem))?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use quorate_audit::RequestSummary;
 use quorate_core::model::{Error, KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::openfga::{CheckQuery, ModelAnswer, OpenfgaError, QueryOptions};
@@ -16,7 +17,6 @@ use quorate_wire::openfga::v1::{
     InternalErrorCode, ListObjectsRequest, ListObjectsResponse, ListUsersRequest, ListUsersResponse,
     StreamedListObjectsRequest, StreamedListObjectsResponse, UsersetTree, check_error,
 };
-use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -69,7 +69,7 @@ pub(super) async fn check(
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
-    note_what(|| json!({ "check": question.to_string() }));
+    note_what(|| RequestSummary::check(question.to_string()));
     binding.require(&question.resource.object_type).map_err(from_error)?;
     let answer = services.openfga.check(call, terms, question).await.map_err(refuse_question)?;
     Ok(judged(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
@@ -102,7 +102,7 @@ pub(super) async fn batch_check(
     note_what(|| {
         let mut asked = summary::TruncatedList::default();
         questions.iter().for_each(|it| asked.add(|| it.key.to_string()));
-        asked.to_value("checks")
+        RequestSummary::checks(&asked)
     });
     binding.require_all(questions.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
     let answer = services.openfga.check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
@@ -176,7 +176,7 @@ pub(super) async fn expand(
     let model_id = &message.authorization_model_id;
     let tuples = message.contextual_tuples;
     let terms = terms(consistency, model_id, tuples, None)?;
-    note_what(|| json!({ "expand": format!("{object}#{relation}") }));
+    note_what(|| summary::expand(&object, &relation));
     // The tree has one level: it shows relationships of this object alone.
     binding.require(&object.object_type).map_err(from_error)?;
     let answer = services.openfga.expand(call, terms, object, relation).await;

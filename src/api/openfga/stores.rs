@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_audit::AdminRequest;
 use quorate_core::model::{ModelUlid, StoreUlid};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::Services;
@@ -12,7 +13,6 @@ use quorate_wire::openfga::v1::{
     ReadAuthorizationModelResponse, ReadAuthorizationModelsRequest, ReadAuthorizationModelsResponse,
     Store as StoreMessage, WriteAuthorizationModelRequest, WriteAuthorizationModelResponse,
 };
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use super::convert::from_time;
@@ -32,7 +32,7 @@ pub(super) async fn create(
     let call = of_cluster(services, &request);
     let id = new_id(request.metadata(), StoreUlid::parse)?;
     let name = request.into_inner().name;
-    note_what(|| json!({ "name": name, "language": "openfga" }));
+    note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
     let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let Store { id: _, ulid, name, created_at } = created;
     let created_at = Some(from_time(created_at));
@@ -75,7 +75,7 @@ pub(super) async fn delete(
     request.get_ref().check()?;
     let call = of_cluster(services, &request);
     let ulid = store_ulid(request.get_ref())?;
-    note_what(|| json!({ "store": ulid.to_string() }));
+    note_what(|| AdminRequest::DeleteStore { store: ulid.to_string() });
     services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
     Ok(Response::new(DeleteStoreResponse {}))
 }

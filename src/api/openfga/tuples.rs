@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use prost_types::Timestamp;
+use quorate_audit::RequestSummary;
 use quorate_core::model::{TimestampMs, Tuple, TupleKey, TypeName};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::Services;
@@ -45,7 +46,7 @@ pub(super) async fn write(
         let mut changes = summary::TruncatedList::default();
         write.deletes.iter().for_each(|key| changes.add(|| format!("delete {key}")));
         write.writes.iter().for_each(|tuple| changes.add(|| format!("create {}", summary::tuple(tuple))));
-        changes.to_value("relationships")
+        RequestSummary::write(&changes)
     });
     let keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
     binding.require_all(keys.map(|key| &key.resource.object_type)).map_err(from_error)?;

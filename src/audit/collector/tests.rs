@@ -31,7 +31,10 @@ struct Collector(Arc<Mutex<State>>);
 #[tonic::async_trait]
 impl LogsService for Collector {
     /// Takes all records but those whose request id is `odd`.
-    async fn export(&self, request: Request<ExportLogsServiceRequest>) -> Result<Response<ExportLogsServiceResponse>, Status> {
+    async fn export(
+        &self,
+        request: Request<ExportLogsServiceRequest>,
+    ) -> Result<Response<ExportLogsServiceResponse>, Status> {
         let mut state = self.0.lock();
         if let Some(code) = state.error {
             return Err(Status::new(code, "not now"));
@@ -40,7 +43,9 @@ impl LogsService for Collector {
         let mut rejected_log_records = 0;
         for record in scopes.flat_map(|scope| scope.log_records) {
             assert!(record.time_unix_nano > 0);
-            let Some(StringValue(body)) = record.body.and_then(|body| body.value) else { panic!("the body is no text") };
+            let Some(StringValue(body)) = record.body.and_then(|body| body.value) else {
+                panic!("the body is no text")
+            };
             let line: Value = serde_json::from_str(&body).expect("JSON");
             if line["request_id"] == "odd" { rejected_log_records += 1 } else { state.lines.push(line) }
         }
@@ -128,21 +133,21 @@ async fn what_a_collector_rejects_is_counted_and_fails_a_call_that_requires_its_
     assert!(collector.0.lock().lines.iter().any(|line| line["request_id"] == "taken"));
 }
 
-    #[test]
-    fn an_address_is_a_host_and_nothing_more() {
-        for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
-            assert!(CollectorOptions::new(good, None).is_ok(), "{good}");
-        }
-        for bad in ["", "collector:4317", "http://", "http://collector:4318/v1/logs", "https://me:pw@collector"] {
-            assert!(CollectorOptions::new(bad, None).is_err(), "{bad}");
-        }
-        assert!(CollectorOptions::new("http://collector:4317", Some("ca.pem".into())).is_err());
+#[test]
+fn an_address_is_a_host_and_nothing_more() {
+    for good in ["http://127.0.0.1:4317", "https://collector.example/"] {
+        assert!(CollectorOptions::new(good, None).is_ok(), "{good}");
     }
+    for bad in ["", "collector:4317", "http://", "http://collector:4318/v1/logs", "https://me:pw@collector"] {
+        assert!(CollectorOptions::new(bad, None).is_err(), "{bad}");
+    }
+    assert!(CollectorOptions::new("http://collector:4317", Some("ca.pem".into())).is_err());
+}
 
-    #[test]
-    fn headers_are_written_as_for_every_exporter() {
-        let found = headers("Authorization=Bearer%20a=, x-tenant = b,").expect("valid");
-        assert!(found["authorization"] == "Bearer a=" && found["x-tenant"] == "b");
-        assert_eq!(headers("").map(|none| none.len()), Some(0));
-        assert!(headers("token").is_none() && headers("a=%0a").is_none());
-    }
+#[test]
+fn headers_are_written_as_for_every_exporter() {
+    let found = headers("Authorization=Bearer%20a=, x-tenant = b,").expect("valid");
+    assert!(found["authorization"] == "Bearer a=" && found["x-tenant"] == "b");
+    assert_eq!(headers("").map(|none| none.len()), Some(0));
+    assert!(headers("token").is_none() && headers("a=%0a").is_none());
+}

@@ -3,7 +3,9 @@
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
+use quorate_audit::{
+    AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup, RequestSummary, StoredCall,
+};
 
 /// The conditions of a search. All must hold.
 #[derive(Debug, Default, clap::Args)]
@@ -74,7 +76,7 @@ pub(super) struct Fact {
     /// The fact for people.
     pub(super) text: String,
     /// The answer, if it is a check.
-    pub(super) answer: Option<String>,
+    pub(super) answer: Option<CheckAnswer>,
 }
 
 /// The resource, permission and subject of `document:plan#viewer@user:tom[caveat]`. Lookups lack some.
@@ -88,10 +90,6 @@ fn parts(text: &str) -> [&str; 3] {
 fn is_within(found: &str, wanted: &str) -> bool {
     let next: &[char] = if wanted.contains(':') { &['#', '['] } else { &[':', '#'] };
     found.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(next))
-}
-
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 impl Query {
@@ -119,116 +117,162 @@ impl Query {
     }
 
     /// Whether the call of a line is wanted.
-    pub(super) fn matches_call(&self, line: &Value) -> bool {
+    pub(super) fn matches_call(&self, call: &StoredCall) -> bool {
         let fields = [
-            ("kind", &self.kind),
-            ("key", &self.key_name),
-            ("actor", &self.actor),
-            ("request_id", &self.request_id),
-            ("store", &self.store),
+            (&self.kind, call.kind.as_ref()),
+            (&self.key_name, call.key.as_ref()),
+            (&self.token_subject, call.token.as_ref().map(|token| &token.subject)),
+            (&self.actor, call.actor.as_ref()),
+            (&self.request_id, call.request_id.as_ref()),
+            (&self.store, call.store.as_ref()),
         ];
-        let is_at = |wanted: u64| {
-            line["index"]
-                .as_u64()
-                .is_some_and(|last| (line["first_index"].as_u64().unwrap_or(last)..=last).contains(&wanted))
-        };
-        fields.iter().all(|(name, wanted)| wanted.as_deref().is_none_or(|wanted| line[*name] == wanted))
-            && self.token_subject.as_deref().is_none_or(|wanted| line["token"]["subject"] == wanted)
+        let is_at = |wanted| call.index.is_some_and(|last| (call.first_index.unwrap_or(last)..=last).contains(&wanted));
+        fields.into_iter().all(|(wanted, found)| wanted.is_none() || wanted.as_ref() == found)
             && self.index.is_none_or(is_at)
     }
 
-    fn matches(&self, [resource, permission, subject]: [&str; 3], answer: Option<&str>) -> bool {
-        let is_allowed = answer.map(|answer| ["allowed", "open", "off"].contains(&answer));
+    fn matches_answer(&self, answer: Option<&CheckAnswer>) -> bool {
+        self.decision.as_deref().is_none_or(|wanted| answer.map(CheckAnswer::is_allowed) == Some(wanted == "allowed"))
+    }
+
+    fn matches_subject(&self, subject: &str) -> bool {
+        self.subject.as_deref().is_none_or(|wanted| is_within(subject, wanted))
+    }
+
+    /// Whether a question or a relationship is wanted.
+    fn matches_relationship(&self, text: &str) -> bool {
+        let [resource, permission, subject] = parts(text);
         self.resource.as_deref().is_none_or(|wanted| is_within(resource, wanted))
             && self.permission.as_deref().is_none_or(|wanted| permission == wanted)
-            && self.subject.as_deref().is_none_or(|wanted| is_within(subject, wanted))
-            && self.decision.as_deref().is_none_or(|wanted| is_allowed == Some(wanted == "allowed"))
+            && self.matches_subject(subject)
     }
 
     /// Whether a filter can select a relationship that is wanted.
-    fn matches_filter(&self, filter: &Value) -> bool {
-        let fits = |field: &Value, wanted: Option<&str>| field.as_str().zip(wanted).is_none_or(|(a, b)| a == b);
+    fn matches_filter(&self, filter: &FilterSummary) -> bool {
+        let fits = |field: Option<&str>, wanted: Option<&str>| field.zip(wanted).is_none_or(|(a, b)| a == b);
         fn object(wanted: Option<&str>) -> (Option<&str>, Option<&str>) {
             let object = wanted.and_then(|wanted| wanted.split('#').next());
             object.and_then(|object| object.split_once(':')).map_or((object, None), |(of, id)| (Some(of), Some(id)))
         }
-        let resource = object(self.resource.as_deref());
-        let subject = object(self.subject.as_deref());
-        self.decision.is_none()
-            && fits(&filter["resource_type"], resource.0)
-            && fits(&filter["resource_id"], resource.1)
-            && filter["resource_id_prefix"].as_str().zip(resource.1).is_none_or(|(prefix, id)| id.starts_with(prefix))
-            && fits(&filter["relation"], self.permission.as_deref())
-            && fits(&filter["subject"]["subject_type"], subject.0)
-            && fits(&filter["subject"]["subject_id"], subject.1)
+        let (resource_type, resource_id) = object(self.resource.as_deref());
+        let (subject_type, subject_id) = object(self.subject.as_deref());
+        fits(filter.resource_type.as_deref(), resource_type)
+            && fits(filter.resource_id.as_deref(), resource_id)
+            && filter.resource_id_prefix.as_deref().zip(resource_id).is_none_or(|(prefix, id)| id.starts_with(prefix))
+            && fits(filter.relation.as_deref(), self.permission.as_deref())
+            && filter.subject.as_ref().is_none_or(|subject| {
+                fits(Some(&subject.subject_type), subject_type) && fits(subject.subject_id.as_deref(), subject_id)
+            })
+    }
+
+    /// Whether a line without checks, relationships and filters is wanted. One of a shape that this version does not
+    /// know is wanted if the names occur anywhere in it.
+    fn matches_other(&self, call: &StoredCall) -> bool {
+        let mut names = [&self.resource, &self.permission, &self.subject].into_iter().flatten();
+        names.all(|name| call.has_unknown_parts() && call.json.to_string().contains(name.as_str()))
     }
 
     /// The facts of a line that are wanted. A line that is about something else has one.
-    pub(super) fn facts(&self, line: &Value) -> Vec<Fact> {
-        let what = &line["what"];
-        let answer = line["answer"].as_str();
-        let mut facts = Vec::new();
-        let mut seen = 0;
-        let mut add = |is_wanted: bool, text: String, answer: Option<&str>| {
-            seen += 1;
-            facts.extend(is_wanted.then(|| Fact { text, answer: answer.map(str::to_owned) }));
+    pub(super) fn facts(&self, call: &StoredCall) -> Vec<Fact> {
+        let method = call.method.rsplit('/').next().unwrap_or_default();
+        let what = &call.json["what"];
+        let (answer, answers, undone): (_, &[CheckAnswer], &[String]) = match &call.answer {
+            Some(AnswerSummary::Check(answer)) => (Some(answer), &[], &[]),
+            Some(AnswerSummary::Checks { decisions, .. }) => (None, decisions, &[]),
+            Some(AnswerSummary::Undo { updates, .. }) => (None, &[], updates),
+            Some(_) | None => (None, &[], &[]),
         };
-        let request = what["request"]["method"].as_str().zip(what["request"]["path"].as_str());
-        let request = request.map(|(method, path)| format!("{method} {path}"));
-        let occasion = request.as_ref().map(|request| format!(" ({request})")).unwrap_or_default();
-        let answers = texts(&line["answer"]["decisions"]).map(Some).chain(std::iter::repeat(None));
-        for (check, answer) in
-            what["check"].as_str().map(|it| (it, answer)).into_iter().chain(texts(&what["checks"]).zip(answers))
-        {
-            add(self.matches(parts(check), answer), format!("{check}{occasion}"), answer);
-        }
-        let undone = texts(&line["answer"]["updates"]).filter(|_| what["dry_run"] != true);
-        let mut changes: Vec<(&str, String)> = undone.map(|change| (change, String::new())).collect();
-        for row in std::iter::once(what).chain(what["changed"].as_array().into_iter().flatten()) {
-            let name = row["table"].as_str().zip(row["key"].as_str()).map(|(table, key)| format!("{table} {key}"));
-            let cause = name.map(|name| format!(" (row {})", name.trim())).unwrap_or_default();
-            changes.extend(texts(&row["relationships"]).map(|change| (change, cause.clone())));
-        }
-        for (change, cause) in changes {
-            let relationship = change.split_once(' ').map_or(change, |(_, relationship)| relationship);
-            add(self.matches(parts(relationship), None), format!("{change}{cause}"), None);
-        }
-        for name in ["lookup_resources", "lookup_subjects", "expand"] {
-            if let Some(question) = what[name].as_str() {
-                add(self.matches(parts(question), None), format!("{name} {question}"), None);
+        let gateway = call.what.as_ref().and_then(RequestSummary::gateway);
+        let request = gateway.map(|gateway| format!("{} {}", gateway.request.method, gateway.request.path));
+        let fact = |is_wanted: bool, text: String, answer: Option<&CheckAnswer>| {
+            (is_wanted && self.matches_answer(answer)).then(|| Fact { text, answer: answer.cloned() })
+        };
+        let check_fact = |check: &str, answer: Option<&CheckAnswer>| {
+            let request = request.as_ref().map(|request| format!(" ({request})")).unwrap_or_default();
+            fact(self.matches_relationship(check), format!("{check}{request}"), answer)
+        };
+        let update_fact = |update: &str, cause: &str| {
+            let relationship = update.split_once(' ').map_or(update, |(_, relationship)| relationship);
+            fact(self.matches_relationship(relationship), format!("{update}{cause}"), None)
+        };
+        let filter_fact = |name: &str, filter: Option<&FilterSummary>| {
+            fact(filter.is_none_or(|filter| self.matches_filter(filter)), format!("{name} {}", what[name]), None)
+        };
+        // One entry for each fact; `None` for those that are not wanted.
+        let mut facts: Vec<Option<Fact>> = match &call.what {
+            Some(RequestSummary::Check { check, .. }) => vec![check_fact(check, answer)],
+            Some(RequestSummary::Checks { checks, .. }) => {
+                checks.iter().enumerate().map(|(at, check)| check_fact(check, answers.get(at))).collect()
             }
-        }
-        for name in ["delete", "read", "export"].into_iter().filter(|name| !what[*name].is_null()) {
-            add(self.matches_filter(&what[name]), format!("{name} {}", what[name]), None);
-        }
-        let call = line["method"].as_str().and_then(|method| method.rsplit('/').next()).unwrap_or_default();
-        // A suspension concerns every resource and permission.
-        for subject in texts(&what["subjects"]) {
-            let is_wanted = self.subject.as_deref().is_none_or(|wanted| is_within(subject, wanted));
-            let reason = what["reason"].as_str().map(|reason| format!(": {reason}")).unwrap_or_default();
-            add(is_wanted && self.decision.is_none(), format!("{call} {subject}{reason}"), None);
-        }
-        if seen == 0 && self.matches([""; 3], answer) {
-            let text = match (request, what["why"].as_str()) {
+            Some(RequestSummary::Lookup { question, .. }) => {
+                let (name, question) = match question {
+                    Lookup::Resources { lookup_resources } => ("lookup_resources", lookup_resources),
+                    Lookup::Subjects { lookup_subjects } => ("lookup_subjects", lookup_subjects),
+                    Lookup::Expand { expand } => ("expand", expand),
+                };
+                vec![fact(self.matches_relationship(question), format!("{name} {question}"), None)]
+            }
+            Some(RequestSummary::Write { relationships, .. }) => {
+                relationships.iter().map(|update| update_fact(update, "")).collect()
+            }
+            Some(RequestSummary::Undo { dry_run: false, .. }) => {
+                undone.iter().map(|update| update_fact(update, "")).collect()
+            }
+            Some(RequestSummary::Source { rows: Some(ChangedRows::Listed { changed }), .. }) => {
+                let updates = changed.iter().flat_map(|row| row.relationships.iter().map(move |update| (row, update)));
+                updates.map(|(row, update)| update_fact(update, &row_name(row))).collect()
+            }
+            Some(RequestSummary::Delete { delete, .. }) => vec![filter_fact("delete", Some(delete))],
+            Some(RequestSummary::Read { read }) => vec![filter_fact("read", Some(read))],
+            Some(RequestSummary::Export { export: ExportScope::Filter(filter) }) => {
+                vec![filter_fact("export", Some(filter))]
+            }
+            Some(RequestSummary::Export { export: ExportScope::Everything }) => vec![filter_fact("export", None)],
+            // A suspension concerns every resource and permission.
+            Some(RequestSummary::Suspension { subjects, terms, .. }) => {
+                let reason = terms.as_ref().map(|terms| format!(": {}", terms.reason)).unwrap_or_default();
+                subjects
+                    .iter()
+                    .map(|subject| fact(self.matches_subject(subject), format!("{method} {subject}{reason}"), None))
+                    .collect()
+            }
+            Some(
+                RequestSummary::Gateway(_)
+                | RequestSummary::Undo { dry_run: true, .. }
+                | RequestSummary::Source { .. }
+                | RequestSummary::Admin(_)
+                | RequestSummary::PartsLeftOut { .. }
+                | RequestSummary::LeftOut(_),
+            )
+            | None => Vec::new(),
+        };
+        if facts.is_empty() {
+            let text = match (request, gateway.and_then(|gateway| gateway.why.as_ref())) {
                 (Some(request), Some(why)) => format!("{request}: {why}"),
                 (Some(request), None) => request,
-                (None, _) if what.is_null() => call.to_owned(),
-                (None, _) => format!("{call} {what}"),
+                (None, _) if what.is_null() => method.to_owned(),
+                (None, _) => format!("{method} {what}"),
             };
-            facts.push(Fact { text, answer: answer.map(str::to_owned) });
+            facts.push(fact(self.matches_other(call), text, answer));
         }
-        facts
+        facts.into_iter().flatten().collect()
     }
+}
+
+/// What follows an update to name the row that caused it; empty if no row did.
+fn row_name(row: &ChangedRow) -> String {
+    let name = row.table.as_ref().zip(row.key.as_ref()).map(|(table, key)| format!("{table} {key}"));
+    name.map(|name| format!(" (row {})", name.trim())).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn found(query: &Query, line: &Value) -> Vec<String> {
-        let facts: Vec<String> = query.facts(line).into_iter().map(|fact| fact.text).collect();
+        let facts: Vec<String> = query.facts(&line.clone().into()).into_iter().map(|fact| fact.text).collect();
         assert!(facts.is_empty() || query.may_match(&line.to_string()), "it would not have been parsed: {line}");
         facts
     }
@@ -279,6 +323,28 @@ mod tests {
             (found(&tom, &other).len(), found(&Query::default(), &other)),
             (0, vec!["Promote {\"node_id\":2}".to_owned()])
         );
+    }
+
+    #[test]
+    fn lookups_exports_and_what_an_undo_changed_are_found() {
+        let payment = about("payment:5", "");
+        let updates = json!({ "count": 1, "updates": ["touch payment:5#approver@user:tom"] });
+        let undo = |dry_run: bool| json!({ "what": { "undo": "zookie", "dry_run": dry_run }, "answer": updates });
+        assert_eq!(found(&payment, &undo(false)), ["touch payment:5#approver@user:tom"]);
+        assert_eq!(found(&payment, &undo(true)), [""; 0]);
+        assert_eq!(found(&payment, &json!({ "what": { "expand": "payment:5#view" } })), ["expand payment:5#view"]);
+        assert_eq!(found(&payment, &json!({ "what": { "export": "everything" } })), ["export \"everything\""]);
+    }
+
+    #[test]
+    fn a_line_of_an_unknown_shape_is_found_by_the_names_in_it() {
+        let merge = json!({ "method": "a/Merge", "what": { "merge": ["payment:5", "payment:6"] } });
+        for query in [Query::default(), about("payment:5", "")] {
+            assert_eq!(found(&query, &merge), [r#"Merge {"merge":["payment:5","payment:6"]}"#]);
+        }
+        assert_eq!(found(&about("payment:5", "user:tom"), &merge), [""; 0]);
+        let known = json!({ "what": { "store": "payment" } });
+        assert_eq!(found(&about("payment", ""), &known), [""; 0]);
     }
 
     #[test]

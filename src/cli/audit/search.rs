@@ -1,13 +1,14 @@
 //! `quorate audit search`: the lines of many files that match a query, in the order of their times.
 //!
-//! Invariant: whatever may hide a match is said: a file that cannot be read, lines that are damaged, lost or cut.
+//! Invariant: whatever may hide a match is said: a file that cannot be read, lines that are damaged, lost, cut, or
+//! of a later version.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use serde::Deserialize;
+use quorate_audit::{CheckAnswer, GatewayRequest, LineHead, RequestSummary, StoredCall, StoredLine};
 use serde_json::Value;
 
 use super::log_file;
@@ -40,13 +41,6 @@ pub(super) struct SearchArgs {
     limit: u32,
 }
 
-/// What every line has.
-#[derive(Deserialize)]
-struct Head<'a> {
-    time: &'a str,
-    kind: &'a str,
-}
-
 /// The lines that match so far, and what may hide others.
 #[derive(Default)]
 struct Findings {
@@ -57,30 +51,35 @@ struct Findings {
     suppressed: u64,
     /// Lines that list only some of their checks or relationships, none of which is wanted.
     cut: u64,
+    /// Lines that do not match, as far as this version can read them.
+    unknown: u64,
 }
 
 impl Findings {
-    /// Looks at a line; `None` if it is not one of an audit log.
-    fn look(&mut self, args: &SearchArgs, text: &str) -> Option<()> {
-        let head = serde_json::from_str::<Head<'_>>(text).ok()?;
+    /// Compares a line with the query; `None` if it is not one of an audit log.
+    fn add_line(&mut self, args: &SearchArgs, text: &str) -> Option<()> {
+        let head = LineHead::parse(text)?;
         let query = &args.query;
-        let time: Timestamp = head.time.parse().ok()?;
-        if !query.covers(time) || (head.kind != "gap" && !query.may_match(text)) {
+        let time = head.time()?;
+        if !query.covers(time) || (!head.is_gap() && !query.may_match(text)) {
             return Some(());
         }
-        let line: Value = serde_json::from_str(text).ok()?;
-        if head.kind == "gap" {
-            self.lost = self.lost.saturating_add(line["lost"].as_u64().unwrap_or(0));
-            self.suppressed = self.suppressed.saturating_add(line["suppressed"].as_u64().unwrap_or(0));
-        } else if query.matches_call(&line) {
-            if query.selects_facts() && query.facts(&line).is_empty() {
-                self.cut += u64::from(is_cut(&line));
-                return Some(());
+        match StoredLine::parse(text)? {
+            StoredLine::Gap(gap) => {
+                self.lost = self.lost.saturating_add(gap.lost);
+                self.suppressed = self.suppressed.saturating_add(gap.suppressed);
             }
-            self.matches += 1;
-            self.lines.push(Reverse((time, self.matches, text.to_owned())));
-            if self.matches > u64::from(args.limit) {
-                self.lines.pop();
+            StoredLine::Call(call) if !query.matches_call(&call) => {}
+            StoredLine::Call(call) if query.selects_facts() && query.facts(&call).is_empty() => {
+                self.cut += u64::from(call.is_cut());
+                self.unknown += u64::from(call.has_unknown_parts());
+            }
+            StoredLine::Call(_) => {
+                self.matches += 1;
+                self.lines.push(Reverse((time, self.matches, text.to_owned())));
+                if self.matches > u64::from(args.limit) {
+                    self.lines.pop();
+                }
             }
         }
         Some(())
@@ -101,16 +100,10 @@ impl Findings {
         if self.cut > 0 {
             note(format_args!("more may match in what was too long for {}: see left_out there", lines(self.cut)));
         }
-    }
-}
-
-/// Whether a line omits something that it should list. That of denials omits the allowed checks on purpose.
-fn is_cut(line: &Value) -> bool {
-    let what = &line["what"];
-    let answer = &line["answer"];
-    match (answer["denied"].as_u64(), answer["decisions"].as_array()) {
-        (Some(denied), Some(listed)) => denied > listed.len() as u64,
-        (None, _) | (_, None) => what.is_string() || !what["left_out"].is_null(),
+        if self.unknown > 0 {
+            let lines = lines(self.unknown);
+            note(format_args!("more may match in {lines} that this version cannot read in full; use a newer quorate"));
+        }
     }
 }
 
@@ -146,7 +139,7 @@ fn files(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
 fn search_file(args: &SearchArgs, path: &Path, findings: &mut Findings) -> Result<(), String> {
     let (input, _) = open_bytes(path).map_err(|failure| failure.message().to_owned())?;
     let mut foreign = 0;
-    let read = log_file::read(input, |text| foreign += u64::from(findings.look(args, text).is_none()));
+    let read = log_file::read(input, |text| foreign += u64::from(findings.add_line(args, text).is_none()));
     if foreign > 0 {
         let lines = counted(foreign, "line that is", "lines that are");
         note(format_args!("{}: skipped {lines} damaged, or not of an audit log", path.display()));
@@ -171,7 +164,7 @@ pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {
     } else if findings.matches > 0 {
         let mut shown = table(&["TIME", "WHERE", "WHO", "RESULT", "INDEX", "WHAT"]);
         for line in lines.filter_map(|text| serde_json::from_str::<Value>(&text).ok()) {
-            shown.add_rows(rows(&args.query, &line));
+            shown.add_rows(rows(&args.query, &line.into()));
         }
         output.table(&shown)?;
     } else if unread.len() < files.len() {
@@ -183,30 +176,79 @@ pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {
 }
 
 /// A row for each wanted fact of a line, and one for each step of its path.
-fn rows(query: &Query, line: &Value) -> Vec<[String; 6]> {
-    let text = |value: &Value| match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
+fn rows(query: &Query, call: &StoredCall) -> Vec<[String; 6]> {
+    fn or_dash(value: Option<impl ToString>) -> String {
+        value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+    }
     let place =
-        line["edge"].as_str().map_or_else(|| format!("node {}", text(&line["node"])), |it| format!("edge {it}"));
-    let holder = line["token"]["subject"].as_str().map_or_else(|| text(&line["key"]), |it| format!("token {it}"));
-    let who = holder + &line["actor"].as_str().map(|actor| format!(" for {actor}")).unwrap_or_default();
-    let marks = [(line["what"]["mode"] == "shadow", " (shadow)"), (line["past"] == true, " (in the past)")];
+        call.edge.as_ref().map_or_else(|| format!("node {}", or_dash(call.node)), |edge| format!("edge {edge}"));
+    let holder =
+        call.token.as_ref().map_or_else(|| or_dash(call.key.as_ref()), |token| format!("token {}", token.subject));
+    let who = holder + &call.actor.as_ref().map(|actor| format!(" for {actor}")).unwrap_or_default();
+    let mode = call.what.as_ref().and_then(RequestSummary::gateway).and_then(|gateway| gateway.mode.as_deref());
+    let marks = [(mode == Some(GatewayRequest::SHADOW), " (shadow)"), (call.past, " (in the past)")];
     let marks: String = marks.into_iter().filter(|(applies, _)| *applies).map(|(_, mark)| mark).collect();
-    let facts = query.facts(line).into_iter().map(|fact| {
-        let result = fact.answer.unwrap_or_else(|| text(&line["outcome"])) + &marks;
-        [text(&line["time"]), place.clone(), who.clone(), result, text(&line["index"]), fact.text]
+    let facts = query.facts(call).into_iter().map(|fact| {
+        let result = or_dash(fact.answer.as_ref().map(CheckAnswer::name).or(call.outcome.as_deref())) + &marks;
+        [call.time.clone(), place.clone(), who.clone(), result, or_dash(call.index), fact.text]
     });
-    let path = line["path"].as_array().into_iter().flatten().map(|step| {
-        let since =
-            step["written_at"].as_u64().map_or("sent with the question".to_owned(), |at| format!("written at {at}"));
+    let path = call.path.iter().map(|step| {
+        let since = step.written_at.map_or("sent with the question".to_owned(), |at| format!("written at {at}"));
         let mut row = <[String; 6]>::default();
-        row[5] = format!("by {} ({since})", text(&step["relationship"]));
+        row[5] = format!("by {} ({since})", step.relationship);
         row
     });
     // Callers choose some of these texts, and must not write to the terminal of whoever investigates them.
     let harmless = |cell: String| cell.replace(char::is_control, "\u{fffd}");
     facts.chain(path).map(|row| row.map(harmless)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        args: SearchArgs,
+    }
+
+    /// The numbers of lines that match, are cut, and are of an unknown shape, in a search for `document:199`.
+    fn search(what: &Value, answer: &Value) -> [u64; 3] {
+        let args = Command::parse_from(["search", "-", "--resource", "document:199"]).args;
+        let line = json!({ "time": "2026-12-01T10:00:00Z", "kind": "change", "what": what, "answer": answer });
+        let mut findings = Findings::default();
+        findings.add_line(&args, &line.to_string()).expect("a line of an audit log");
+        [findings.matches, findings.cut, findings.unknown]
+    }
+
+    #[test]
+    fn a_cut_line_is_reported_wherever_its_list_stands() {
+        let first = ["touch document:0#viewer@user:tom"];
+        let undone = json!({ "count": 200, "updates": first, "left_out": 199 });
+        assert_eq!(search(&json!({ "undo": "zookie", "dry_run": false }), &undone), [0, 1, 0]);
+        assert_eq!(search(&json!({ "undo": "zookie", "dry_run": true }), &undone), [0, 0, 0], "nothing was changed");
+        for what in [
+            json!({ "count": 200, "relationships": first, "left_out": 199 }),
+            json!({ "source": "crm", "rows": 1, "left_out": "too late" }),
+            json!({ "left_out": "the call changed more than its lines can hold" }),
+            json!("left out: the line had 70000 bytes"),
+        ] {
+            assert_eq!(search(&what, &Value::Null), [0, 1, 0], "{what}");
+        }
+        let checks = json!({ "count": 200, "checks": ["document:0#view@user:tom"], "left_out": 199 });
+        let denials = |denied: u64| json!({ "count": 200, "decisions": ["denied"], "left_out": 199, "denied": denied });
+        assert_eq!([search(&checks, &denials(1)), search(&checks, &denials(2))], [[0, 0, 0], [0, 1, 0]]);
+    }
+
+    #[test]
+    fn a_line_of_a_later_version_is_printed_or_reported() {
+        assert_eq!(search(&json!({ "merge": ["document:199", "document:1"] }), &Value::Null), [1, 0, 0]);
+        let check = |question: &str| json!({ "check": question, "on_behalf_of": "document:199" });
+        assert_eq!(search(&check("document:199#view@user:tom"), &json!("allowed")), [1, 0, 0]);
+        assert_eq!(search(&check("document:1#view@user:tom"), &json!("allowed")), [0, 0, 1]);
+    }
 }

@@ -204,7 +204,10 @@ mod tests {
         let end_s = |call: &str, key: &str| {
             keys.stream_end_s(&http::Request::post(format!("/{call}")).header(&KEY, key).body(()).expect("valid"))
         };
-        assert_eq!([end_s(RESOURCES, "third"), end_s(RESOURCES, "first"), end_s(CHECK, "third")], [Some(7), None, None]);
+        assert_eq!(
+            [end_s(RESOURCES, "third"), end_s(RESOURCES, "first"), end_s(CHECK, "third")],
+            [Some(7), None, None]
+        );
     }
 
     #[test]

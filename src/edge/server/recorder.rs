@@ -13,7 +13,7 @@ use axum::body::{Bytes, HttpBody};
 use axum::response::IntoResponse as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
-use quorate_audit::{AuditLog, Caller, Kind, Line, Outcome, Selection, actor, code_name};
+use quorate_audit::{AnswerSummary, AuditLog, Caller, CheckAnswer, Kind, Line, Outcome, Selection, actor, code_name};
 use quorate_convert::to_status;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_gate::authzen::REQUEST_ID;
@@ -179,14 +179,16 @@ impl Audit {
             (None, _) => Code::Unavailable,
         };
         let settings = &self.shared.settings;
-        let selected = |answer| if ["open", "off"].contains(&answer) { Selection::Sample } else { Selection::Denied };
+        let selected = |answer: &CheckAnswer| {
+            if [CheckAnswer::OPEN, CheckAnswer::OFF].contains(answer) { Selection::Sample } else { Selection::Denied }
+        };
         Line {
             edge: Some(settings.name.clone()),
             store: settings.ways.store.as_ref().and_then(|store| store.to_str().ok()).map(str::to_owned),
-            what: record.what.clone(),
+            what: record.what.as_deref().cloned(),
             consistency: record.consistency.filter(|_| !record.is_forwarded),
-            answer: record.answer.map(Into::into),
-            selected: record.answer.map(selected),
+            answer: record.answer.clone().map(AnswerSummary::Check),
+            selected: record.answer.as_ref().map(selected),
             forwarded: record.is_forwarded,
             outcome: if code == Code::Ok { Outcome::Done } else { Outcome::Refused },
             code: code_name(code),

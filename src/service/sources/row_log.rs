@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use quorate_audit::{LIST_BYTES, LIST_ITEMS, NameSet, relationship_text};
+use quorate_audit::{ChangedRow, ChangedRows, LIST_BYTES, LIST_ITEMS, NameSet, RequestSummary, relationship_text};
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleUpdate, UpdateKind};
 use quorate_raft::SourceChange;
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
-use serde_json::{Value, json};
 
 use super::{Ingest, RowState, RowUpdate, SourceService};
 use crate::Call;
@@ -67,10 +66,10 @@ impl EntryRows {
     }
 
     /// The updates by row, in parts that each fit into a line.
-    fn parts(&self, updates: &[TupleUpdate], values: &NameSet) -> Vec<Vec<Value>> {
+    fn parts(&self, updates: &[TupleUpdate], values: &NameSet) -> Vec<Vec<ChangedRow>> {
         let mut caused: Vec<_> = updates.iter().map(|update| (self.cause(update), update)).collect();
         caused.sort_by_key(|(row, _)| *row);
-        let mut parts: Vec<Vec<Value>> = Vec::new();
+        let mut parts: Vec<Vec<ChangedRow>> = Vec::new();
         let mut items = 0;
         let mut bytes = 0;
         let mut last = None;
@@ -86,12 +85,12 @@ impl EntryRows {
             (items, bytes) = (items + 1, bytes + size);
             let part = parts.last_mut().expect("there is one by now");
             let same_row = part.last_mut().filter(|_| last == Some(row));
-            match same_row.and_then(|row| row["relationships"].as_array_mut()) {
-                Some(relationships) => relationships.push(text.into()),
+            match same_row {
+                Some(row) => row.relationships.push(text),
                 None => {
-                    let table = name.map(RowName::table);
-                    let key = name.map(RowName::key);
-                    part.push(json!({ "table": table, "key": key, "relationships": [text] }));
+                    let table = name.map(|name| name.table().to_owned());
+                    let key = name.map(|name| name.key().to_owned());
+                    part.push(ChangedRow { table, key, relationships: vec![text] });
                 }
             }
             last = Some(row);
@@ -138,11 +137,12 @@ impl SourceService {
             };
             self.backend.pool.run(call.deadline, read).await
         };
-        let parts: Result<Vec<Vec<Value>>, Error> = parts.await;
-        let source = source.as_str();
+        let parts: Result<Vec<Vec<ChangedRow>>, Error> = parts.await;
+        let part =
+            |rows| RequestSummary::Source { source: source.as_str().to_owned(), request: None, rows: Some(rows) };
         let parts = match parts {
-            Ok(parts) => parts.into_iter().map(|part| json!({ "source": source, "changed": part })).collect(),
-            Err(error) => vec![json!({ "source": source, "left_out": error.message })],
+            Ok(parts) => parts.into_iter().map(|changed| part(ChangedRows::Listed { changed })).collect(),
+            Err(error) => vec![part(ChangedRows::LeftOut { left_out: error.message })],
         };
         note_parts(revision.index(), parts);
     }
@@ -150,6 +150,8 @@ impl SourceService {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::testing::update;
 
@@ -165,9 +167,9 @@ mod tests {
             gave: [(updates[150].tuple.key.clone(), 0)].into_iter().collect(),
         };
         let parts = rows.parts(&updates, &NameSet::default());
-        let shape = |row: &Value| json!([row["key"], row["relationships"].as_array().map(Vec::len)]);
-        let shapes: Vec<Vec<Value>> = parts.iter().map(|part| part.iter().map(shape).collect()).collect();
+        let shape = |row: &ChangedRow| json!([row.key, row.relationships.len()]);
+        let shapes: Vec<Vec<_>> = parts.iter().map(|part| part.iter().map(shape).collect()).collect();
         assert_eq!(json!(shapes), json!([[[null, 1], ["1", 1], ["2", 98]], [["2", 52]]]));
-        assert_eq!(parts[0][1]["relationships"][0], "delete document:old#viewer@user:tom");
+        assert_eq!(parts[0][1].relationships[0], "delete document:old#viewer@user:tom");
     }
 }

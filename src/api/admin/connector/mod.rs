@@ -7,12 +7,12 @@ mod convert;
 
 use std::sync::Arc;
 
+use quorate_audit::{AnswerSummary, RequestSummary, SourceRequest};
 use quorate_core::model::{Error, ErrorCode, SourceName, TypeName};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{Call, ListedSource, RowUpdate, Services, SweepAnswer, WaitForSource};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::connector_service_server::ConnectorService;
-use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::authzed::call;
@@ -74,7 +74,7 @@ impl ConnectorService for Connectors {
         let relations = convert::to_relations(call.language, request.into_inner().relations).map_err(to_status)?;
         note_what(|| {
             let relations: Vec<String> = relations.iter().map(ToString::to_string).collect();
-            json!({ "source": source.as_str(), "relations": relations })
+            RequestSummary::source(source.as_str(), SourceRequest::Register { relations })
         });
         binding.require_all(relations.iter().map(|relation| &relation.object_type)).map_err(to_status)?;
         let done = self.services.sources.register_source(call, source, relations).await.map_err(to_status)?;
@@ -87,9 +87,9 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::RemoveSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let keep = request.into_inner().keep_relationships;
-        note_what(|| json!({ "source": source.as_str(), "keep_relationships": keep }));
+        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Remove { keep_relationships: keep }));
         let removed = self.services.sources.remove_source(call, source, keep).await.map_err(to_status)?;
-        note_answer(|| json!({ "rows": removed.rows, "done": removed.done }));
+        note_answer(|| AnswerSummary::SourceRemoved { rows: removed.rows, done: removed.done });
         let done = removed.done;
         let removed_rows = removed.rows;
         let zookie = removed.zookie.encode();
@@ -135,7 +135,10 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::OpenSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let open = convert::to_open(call.language, source, request.into_inner()).map_err(to_status)?;
-        note_what(|| json!({ "source": open.source.as_str(), "holder": open.holder, "take_over": open.take_over }));
+        note_what(|| {
+            let request = SourceRequest::Open { holder: open.holder.clone(), take_over: open.take_over };
+            RequestSummary::source(open.source.as_str(), request)
+        });
         let opened = self.services.sources.open_source(call, open).await.map_err(to_status)?;
         Ok(Response::new(convert::from_opened(opened)))
     }
@@ -146,7 +149,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::ReleaseSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let wire::ReleaseSourceRequest { source: _, epoch, holder } = request.into_inner();
-        note_what(|| json!({ "source": source.as_str(), "holder": holder }));
+        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
         let session = convert::to_session(epoch, holder);
         let released = self.services.sources.release_source(call, source, session).await.map_err(to_status)?;
         Ok(Response::new(wire::ReleaseSourceResponse { released }))
@@ -156,7 +159,9 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let binding = binding(&request);
         let ingest = convert::to_ingest(call, source, request.into_inner()).map_err(to_status)?;
-        note_what(|| json!({ "source": ingest.source.as_str(), "rows": ingest.changes.len() }));
+        note_what(|| {
+            RequestSummary::source(ingest.source.as_str(), SourceRequest::Ingest { rows: ingest.changes.len() })
+        });
         // The source may have got further relations since it was looked up.
         let given = ingest.changes.iter().flat_map(|change| match &change.state {
             RowUpdate::Gives(tuples) | RowUpdate::Unaccepted { tuples, .. } => tuples.as_slice(),
@@ -174,7 +179,7 @@ impl ConnectorService for Connectors {
         use wire::begin_reconcile_response::Result as Answer;
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let wire::BeginReconcileRequest { source: _, epoch, holder, position } = request.into_inner();
-        note_what(|| json!({ "source": source.as_str(), "holder": holder }));
+        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
         let session = convert::to_session(epoch, holder);
         let begun = self.services.sources.begin_reconcile(call, source, session, position).await.map_err(to_status)?;
         let result = match begun {
@@ -187,10 +192,17 @@ impl ConnectorService for Connectors {
     async fn sweep(&self, request: Request<wire::SweepRequest>) -> Result<Response<wire::SweepResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let sweep = convert::to_sweep(source, request.into_inner());
-        note_what(|| json!({ "source": sweep.source.as_str(), "share": sweep.share, "confirmed": sweep.confirmed }));
+        note_what(|| {
+            let request = SourceRequest::Sweep { share: sweep.share, confirmed: sweep.confirmed };
+            RequestSummary::source(sweep.source.as_str(), request)
+        });
         let answer = self.services.sources.sweep(call, sweep).await.map_err(to_status)?;
         if let SweepAnswer::Swept(swept) = &answer {
-            note_answer(|| json!({ "rows": swept.rows, "relationships": swept.relationships, "done": swept.done }));
+            note_answer(|| AnswerSummary::Swept {
+                rows: swept.rows,
+                relationships: swept.relationships,
+                done: swept.done,
+            });
         }
         Ok(Response::new(convert::from_sweep(answer)))
     }
@@ -200,7 +212,7 @@ impl ConnectorService for Connectors {
         request: Request<wire::ConfirmSweepRequest>,
     ) -> Result<Response<wire::ConfirmSweepResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
-        note_what(|| json!({ "source": source.as_str() }));
+        note_what(|| RequestSummary::source(source.as_str(), None));
         let confirmed = self.services.sources.confirm_sweep(call, source).await.map_err(to_status)?;
         Ok(Response::new(wire::ConfirmSweepResponse { confirmed }))
     }
@@ -225,11 +237,11 @@ impl ConnectorService for Connectors {
         if table.is_empty() && !key.is_empty() {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, TABLE)));
         }
-        note_what(|| json!({ "source": source.as_str(), "table": table }));
+        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Retry { table: table.clone() }));
         let given = |text: String| if text.is_empty() { None } else { Some(text) };
         let retried =
             self.services.sources.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;
-        note_answer(|| json!({ "applied": retried.applied, "handed_back": retried.handed_back }));
+        note_answer(|| AnswerSummary::RowsRetried { applied: retried.applied, handed_back: retried.handed_back });
         let applied = retried.applied;
         let handed_back = retried.handed_back;
         Ok(Response::new(wire::RetryRowsResponse { applied, handed_back }))
