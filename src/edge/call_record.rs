@@ -17,8 +17,8 @@ use quorate_core::model::Decision;
 use quorate_gate::authzen::REQUEST_ID;
 use quorate_gate::{Grant, OriginalRequest, Verdict};
 
-use crate::edge::Shared;
-use crate::queries::Freshness;
+use crate::freshness::Freshness;
+use crate::shared::Shared;
 
 /// The maximum length of a text that a gateway's client chose.
 const TEXT_BYTES: usize = 1024;

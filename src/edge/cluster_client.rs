@@ -1,14 +1,11 @@
 //! The connection to the nodes that an edge follows, and single calls to any node that responds.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use prost::Message as _;
-use quorate_wire::google::rpc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -161,30 +158,6 @@ impl ClusterClient {
         };
         let found = timeout(ANY_NODE_WITHIN, search).await.ok().flatten();
         found.or(fallback).unwrap_or(first)
-    }
-}
-
-// The details of a node's refusal: what programs read in place of the message.
-
-/// `google.rpc.ErrorInfo`, with the fields that are used here.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct ErrorInfo {
-    #[prost(string, tag = "1")]
-    pub(crate) reason: String,
-    #[prost(map = "string, string", tag = "3")]
-    pub(crate) metadata: HashMap<String, String>,
-}
-
-impl ErrorInfo {
-    /// That of a failed call; empty if it has none.
-    pub(crate) fn of(refusal: &Status) -> Self {
-        rpc::Status::decode(refusal.details()).map(|status| Self::of_item(&status)).unwrap_or_default()
-    }
-
-    /// That of one item inside a response.
-    pub(crate) fn of_item(refusal: &rpc::Status) -> Self {
-        let info = refusal.details.iter().find(|detail| detail.type_url.ends_with("/google.rpc.ErrorInfo"));
-        info.and_then(|info| Self::decode(info.value.as_slice()).ok()).unwrap_or_default()
     }
 }
 

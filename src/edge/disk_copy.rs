@@ -1,4 +1,5 @@
-//! The folder of an edge: a copy of its state, the process that uses the folder, and the age of the copy.
+//! The folder of an edge: a copy of its state, the process that uses the folder, and the age of the copy. Also when the
+//! copy is written, and when a new process may answer from it.
 //!
 //! A copy gives no access: a process that reads it has no lease yet. It may answer from a recent copy only if no write
 //! waits for the edge. A copy consists of the messages of a node and a hash, and only its owner can read it. A copy
@@ -21,10 +22,11 @@ use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowResponse, FollowedRelationships, FollowedSchema, Following, Loaded};
 
 use crate::clock;
-use crate::edge::Shared;
-use crate::partial_replica::StateBuilder;
+use crate::settings::Settings;
+use crate::shared::Shared;
 use crate::staleness::FreshnessBound;
 use crate::state::State;
+use crate::state_builder::StateBuilder;
 
 const COPY: &str = "scope";
 const UNFINISHED: &str = "scope.unfinished";
@@ -197,7 +199,12 @@ pub(crate) struct CopyHeader<'a> {
     pub(crate) questions: &'a [Question],
 }
 
-impl CopyHeader<'_> {
+impl<'a> CopyHeader<'a> {
+    fn from_settings(settings: &'a Settings) -> Self {
+        let store = settings.ways.store.as_ref().and_then(|store| store.to_str().ok());
+        Self { store: store.unwrap_or_default(), questions: &settings.questions }
+    }
+
     fn text(&self) -> String {
         let questions: Vec<String> = self.questions.iter().map(ToString::to_string).collect();
         format!("{HEAD}\n{}\n{}", self.store, questions.join(" "))
@@ -260,11 +267,6 @@ impl<W: Write> Hashed<W> {
     }
 }
 
-#[cfg(test)]
-mod tests;
-
-// Reads and writes the copy on the disk, and decides when an edge may answer from it.
-
 /// The pause between two copies, if anything changed.
 const PAUSE: Duration = Duration::from_secs(300);
 /// The shortest pause, if the copy must be recent.
@@ -278,7 +280,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) async fn read(shared: &Arc<Shared>, folder: Arc<DiskCopy>) -> StateBuilder {
     let read = tokio::task::spawn_blocking({
         let shared = Arc::clone(shared);
-        move || folder.read(&shared.head()).map(|feed| Some((feed?, folder.date())))
+        move || folder.read(&CopyHeader::from_settings(&shared.settings)).map(|feed| Some((feed?, folder.date())))
     });
     match read.await {
         Ok(Ok(Some((feed, dated)))) => {
@@ -346,7 +348,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
             let every = shared.settings.max_staleness.map_or(PAUSE, |age| PAUSE.min(age / 4).max(SHORTEST_PAUSE));
             let written = tokio::task::spawn_blocking(move || {
                 if is_new {
-                    folder.write(&shared.head(), &state)?;
+                    folder.write(&CopyHeader::from_settings(&shared.settings), &state)?;
                 }
                 folder.put_date(dated)
             });
@@ -360,3 +362,6 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use quorate_convert::{RelationshipDigest, from_context, from_decision, from_object, from_questions, from_subject};
 use quorate_core::engine::{Budget, CheckItem};
-use quorate_core::model::Decision;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -17,20 +16,13 @@ use quorate_wire::quorate::v1::DigestScopeRequest;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use tokio::sync::mpsc;
 
-use crate::edge::Shared;
+use crate::shared::{SampledAnswer, Shared};
 use crate::state::State;
 
 /// The time limit for one answer of the cluster.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The time limit for the cluster to hash everything that the edge holds.
 const PATIENCE_FOR_ALL: Duration = Duration::from_secs(120);
-
-/// An answer to compare.
-pub(crate) struct SampledAnswer {
-    pub(crate) item: CheckItem,
-    pub(crate) decision: Decision,
-    pub(crate) state: Arc<State>,
-}
 
 /// Compares until the edge stops.
 pub(crate) async fn run(shared: Arc<Shared>, mut samples: mpsc::Receiver<SampledAnswer>) {

@@ -11,9 +11,10 @@ use quorate_wire::authzed::v1::consistency::Requirement;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::answer::NoAnswer;
 use crate::call_record::note_forwarding;
-use crate::edge::Shared;
-use crate::queries::{Freshness, NoAnswer};
+use crate::freshness::Freshness;
+use crate::shared::Shared;
 
 /// The time limit for the nodes. An awaited write may wait for an answer that is on its way, and must not wait longer
 /// than for an edge that has died.

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::edge::Shared;
+use crate::shared::Shared;
 
 /// How often the edge checks whether checks on an older state have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -9,6 +9,7 @@
 //!
 //! `quorate edge run` is the same as a separate process, with the protocols of [`serve`].
 
+mod answer;
 mod call_record;
 mod clock;
 mod cluster_client;
@@ -16,26 +17,34 @@ mod disk_copy;
 mod divergence;
 mod downstream;
 mod edge;
+mod error_info;
 mod forwarding;
+mod freshness;
+mod keyring;
 mod lease_session;
 mod metrics;
 mod missing_definitions;
+mod not_ready;
 mod partial_replica;
 mod queries;
 mod server;
+mod settings;
+mod shared;
 mod staleness;
 mod state;
+mod state_builder;
 #[cfg(test)]
 mod testing;
+mod thread_pool;
 mod upstream;
 
+pub use answer::{Answer, NoAnswer};
 pub use cluster_client::ClusterEndpoints;
-pub use downstream::Keyring;
 pub use edge::Edge;
-pub use edge::Settings;
-pub use edge::{NotReady, NotReadyReason};
+pub use keyring::Keyring;
+pub use not_ready::{NotReady, NotReadyReason};
 pub use partial_replica::{PartialReplica, PartialReplicaError, PartialReplicaState};
-pub use queries::{Answer, NoAnswer};
 pub use quorate_core::engine::CheckItem;
 pub use quorate_core::schema::{PointLimits, Question};
 pub use server::{Certificate, EdgeListener, EdgeServices, TlsError, TlsFiles, serve};
+pub use settings::Settings;

@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use quorate_audit::AuditMetrics;
 use quorate_gate::{RuleWarning, RuleWarningKind};
 
-use crate::edge::NotReadyReason;
+use crate::not_ready::NotReadyReason;
 
 /// The reason that keeps an edge from answering.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -8,7 +8,7 @@ use quorate_core::model::RelationName;
 use quorate_core::schema::Question;
 use tonic::Status;
 
-use crate::cluster_client::ErrorInfo;
+use crate::error_info::ErrorInfo;
 
 /// What the next stream asks for.
 #[derive(Debug, Default, PartialEq, Eq)]

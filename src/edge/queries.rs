@@ -1,9 +1,7 @@
 //! Questions from other processes: they may wait for a newer state, use a separate thread, or be answered by a node.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_audit::{resource_lookup, subject_lookup};
 use quorate_convert::{Zookie, ZookieError};
@@ -12,14 +10,13 @@ use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckError, CheckItem, Explanation, FoundResource, FoundSubject, LookupBudget,
     LookupError, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
 };
-use quorate_core::model::{Decision, Error, ErrorCode, Revision, TypeName};
+use quorate_core::model::{Decision, Error, Revision, TypeName};
 use quorate_core::store::StoreError;
-use quorate_wire::authzed::v1::Consistency;
-use quorate_wire::authzed::v1::consistency::Requirement;
-use tokio::sync::{Semaphore, oneshot};
 
+use crate::answer::{Answer, NoAnswer};
 use crate::call_record::{note_decisions, note_index};
-use crate::edge::Shared;
+use crate::freshness::Freshness;
+use crate::shared::Shared;
 use crate::state::State;
 
 /// The longest list that an edge returns. Longer lists come from a node, which streams them.
@@ -28,35 +25,6 @@ const LONGEST_LIST: usize = 100_000;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The most questions answered together on the calling thread; more take a separate thread.
 const FEW: usize = 16;
-
-/// The required freshness of an answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Freshness {
-    /// Any state that the edge has.
-    Fast,
-    /// At least the state of this zookie, which may be of another cluster.
-    AtLeast(String),
-    /// A state that only a node can provide.
-    OfNode,
-}
-
-impl Freshness {
-    pub(crate) fn of(consistency: Option<&Consistency>) -> Self {
-        match consistency.map(|consistency| &consistency.requirement) {
-            None | Some(Some(Requirement::MinimizeLatency(true))) => Self::Fast,
-            Some(Some(Requirement::AtLeastAsFresh(token))) => Self::AtLeast(token.token.clone()),
-            // An invalid requirement is sent to a node, which rejects it.
-            Some(
-                None
-                | Some(
-                    Requirement::MinimizeLatency(false)
-                    | Requirement::FullyConsistent(_)
-                    | Requirement::AtExactSnapshot(_),
-                ),
-            ) => Self::OfNode,
-        }
-    }
-}
 
 /// A whole list.
 #[derive(Debug)]
@@ -107,7 +75,7 @@ impl Shared {
         }
     }
 
-    /// Answers one question. The future of every question has room for all that is not boxed, so what few need is.
+    /// Answers one question. Rare paths are boxed: otherwise their futures would enlarge that of every question.
     pub(crate) async fn ask(self: &Arc<Self>, item: &CheckItem, freshness: &Freshness) -> Result<Answer, NoAnswer> {
         self.note_checks(std::slice::from_ref(item), false, freshness);
         self.await_state(freshness).await?;
@@ -191,7 +159,8 @@ impl Shared {
     /// All objects of a type on which a subject has a permission.
     pub(crate) async fn resources(
         self: &Arc<Self>,
-        (question, context): (ResourceQuestion, CaveatContext),
+        question: ResourceQuestion,
+        context: CaveatContext,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
         self.note_lookup(|| resource_lookup(&question), freshness);
@@ -277,129 +246,4 @@ fn gather<T>(mut next: impl FnMut() -> Result<Option<Vec<T>>, LookupError>) -> R
         }
     }
     Ok(all)
-}
-
-// The result of a question.
-
-/// An answer, and the state that it comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
-    /// The decision.
-    pub decision: Decision,
-    /// The state.
-    pub zookie: Zookie,
-}
-
-/// Why an edge cannot answer a question. None of these means a denial, let alone an allow.
-#[derive(Debug, thiserror::Error)]
-pub enum NoAnswer {
-    /// The edge may not answer now: it is loading, has no lease, or was fenced by the cluster.
-    #[error("the edge cannot answer now, because it has no valid lease from the cluster; try again soon")]
-    Unavailable,
-    /// The edge does not hold all relationships that the answer depends on.
-    #[error(
-        "the edge does not have the data for this question; ask a node, or add the permission to the edge's \
-             --question"
-    )]
-    NotHeld,
-    /// The question requires a newer state than the edge has.
-    #[error("the edge has no state that is fresh enough for this question; ask a node")]
-    NotFresh,
-    /// The floor of a type requires more than the edge can guarantee.
-    #[error("objects of type `{0}` have a floor that the edge cannot guarantee now; ask a node")]
-    BelowFloor(TypeName),
-    /// The question takes more work than the calling thread should do.
-    #[error("the question takes too much work to be answered at once")]
-    Large,
-    /// The question itself is invalid.
-    #[error(transparent)]
-    Wrong(Error),
-}
-
-impl From<NoAnswer> for Error {
-    fn from(why: NoAnswer) -> Self {
-        let message = why.to_string();
-        match why {
-            NoAnswer::Unavailable | NoAnswer::NotHeld | NoAnswer::NotFresh | NoAnswer::BelowFloor(_) => {
-                Self::new(ErrorCode::Unavailable, message)
-            }
-            NoAnswer::Large => Self::new(ErrorCode::ResourceExhausted, message),
-            NoAnswer::Wrong(error) => error,
-        }
-    }
-}
-
-impl From<CheckError> for NoAnswer {
-    fn from(error: CheckError) -> Self {
-        match error {
-            CheckError::Store(StoreError::NotInMemory) => Self::NotHeld,
-            CheckError::DepthExceeded { .. }
-            | CheckError::StepsExceeded { .. }
-            | CheckError::CaveatStepsExceeded { .. } => Self::Large,
-            CheckError::UnknownDefinition { .. }
-            | CheckError::UnknownRelation { .. }
-            | CheckError::WildcardResource { .. }
-            | CheckError::WildcardSubject { .. }
-            | CheckError::SuspendedLater { .. }
-            | CheckError::GivenUp
-            | CheckError::CycleThroughExclusion { .. }
-            | CheckError::Caveat(_)
-            | CheckError::UnknownCaveat { .. }
-            | CheckError::StoredContext { .. }
-            | CheckError::Store(_) => Self::Wrong(error.into()),
-        }
-    }
-}
-
-// Threads for questions that take more work or stack than a network thread has. Their number is small, and a question
-// is cancelled when its caller stops waiting.
-
-/// The stack for the deepest question.
-const STACK_BYTES: usize = 16 << 20;
-
-pub(crate) struct ThreadPool {
-    places: Arc<Semaphore>,
-}
-
-impl ThreadPool {
-    pub(crate) fn new() -> Self {
-        let places = thread::available_parallelism().map_or(1, usize::from);
-        Self { places: Arc::new(Semaphore::new(places)) }
-    }
-
-    /// Runs `work` on a separate thread. If it does not finish within `patience`, there is no answer.
-    pub(crate) async fn run<T: Send + 'static>(
-        &self,
-        patience: Duration,
-        work: impl FnOnce(&CancelToken) -> Result<T, NoAnswer> + Send + 'static,
-    ) -> Result<T, NoAnswer> {
-        let cancel_token = CancelToken::until(Instant::now() + patience);
-        let place = tokio::time::timeout(patience, Arc::clone(&self.places).acquire_owned()).await;
-        let Ok(Ok(place)) = place else { return Err(NoAnswer::Large) };
-        let (sender, receiver) = oneshot::channel();
-        let leaves = CancelOnDrop(cancel_token.clone());
-        let thread = thread::Builder::new().name("quorate-edge".to_owned()).stack_size(STACK_BYTES);
-        let spawned = thread.spawn(move || {
-            let done = catch_unwind(AssertUnwindSafe(|| work(&cancel_token))).unwrap_or(Err(NoAnswer::Unavailable));
-            drop(place);
-            // The caller may have stopped waiting.
-            let _ = sender.send(done);
-        });
-        if let Err(error) = spawned {
-            tracing::warn!(%error, "no thread could be started for a question");
-            return Err(NoAnswer::Large);
-        }
-        let done = receiver.await.unwrap_or(Err(NoAnswer::Unavailable));
-        drop(leaves);
-        done
-    }
-}
-
-/// Cancels the work when the future that waits for it is dropped.
-struct CancelOnDrop(CancelToken);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.leave();
-    }
 }

@@ -1,5 +1,6 @@
 //! The state of an edge at one index of the log, and the answers from it. Immutable; each index has a new state.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -9,15 +10,17 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, Budget, CheckContext, CheckError, CheckItem, Explanation, Plan};
 use quorate_core::graph::{GraphSize, GraphView};
 use quorate_core::model::{
-    Decision, EnforcementModes, Floors, Language, ObjectRef, Revision, Rollout, SubjectMap, SuspendedSubjects,
-    SuspensionStart, TimestampMs,
+    Decision, EnforcementModes, Floors, Language, ObjectRef, RelationName, Revision, Rollout, SubjectMap,
+    SuspendedSubjects, SuspensionStart, TimestampMs, TypeName,
 };
 use quorate_core::schema::Schema;
 use quorate_core::store::TupleRow;
 use quorate_wire::quorate::v1::{FollowedSchema, PointFloors, PointModes};
 
 use crate::clock;
-use crate::partial_replica::Relations;
+
+/// Relations of types. All relationships of each are held.
+pub(crate) type Relations = BTreeSet<(TypeName, RelationName)>;
 
 /// The active schema, compiled for checks, and the one that is being rolled out.
 #[derive(Debug)]

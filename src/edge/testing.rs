@@ -24,7 +24,7 @@ use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster_client::ClusterEndpoints;
-use crate::partial_replica::{StateBuilder, StateBuilderError};
+use crate::state_builder::{StateBuilder, StateBuilderError};
 
 pub(crate) const LINEAGE: u64 = 7;
 pub(crate) const SCHEMA: &str = "use expiration

@@ -23,11 +23,12 @@ use tonic::{Code, Status, Streaming};
 
 use crate::clock;
 use crate::downstream::BacklogMessage;
-use crate::edge::{NotReady, NotReadyReason, Shared};
 use crate::lease_session::LeaseSession;
 use crate::missing_definitions::RequestedScope;
-use crate::partial_replica::{StateBuilder, StateBuilderError};
+use crate::not_ready::{NotReady, NotReadyReason};
+use crate::shared::Shared;
 use crate::staleness::FreshnessBound;
+use crate::state_builder::{StateBuilder, StateBuilderError};
 
 /// The most messages that wait to be sent to the node.
 const OUTGOING: usize = 64;

@@ -18,7 +18,7 @@ use quorate_core::model::{
 };
 use tonic::Code;
 
-use crate::gate::{OriginalRequest, Verdict};
+use crate::verdict::{OriginalRequest, Verdict};
 
 /// Answers questions about access.
 pub trait Decide: Send + Sync {

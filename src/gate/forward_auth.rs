@@ -14,8 +14,10 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 
 use crate::decide::Decide;
-use crate::gate::{DeniedResponse, Gate, OriginalRequest, Verdict, grant, granted};
+use crate::gate::Gate;
+use crate::response::{DeniedResponse, grant, granted};
 use crate::rules::single;
+use crate::verdict::{OriginalRequest, Verdict};
 
 /// The path for gateways' questions, if headers describe the original request.
 pub const PATH: &str = "/auth";

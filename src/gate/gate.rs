@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName};
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, EnforcementMode, TypeName};
 
@@ -13,54 +13,13 @@ use crate::decide::{Answer, Cause, Decide, QuestionContext};
 use crate::id_encoding::question_of;
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
+use crate::verdict::{Grant, OriginalRequest, Verdict};
 
 /// The default time limit for an answer. Some gateways have no limit of their own.
 pub const PATIENCE: Duration = Duration::from_millis(100);
 
 /// How long a request waits for the keys of an issuer.
 const KEYS_PATIENCE: Duration = Duration::from_secs(1);
-
-/// A client's request, about which a gateway asks.
-#[derive(Debug, Clone, Copy)]
-pub struct OriginalRequest<'a> {
-    /// The method, such as `GET`.
-    pub method: &'a str,
-    /// The path and the query, as the client sent them.
-    pub target: &'a str,
-    /// The value of `Host`; `None` if the gateway does not say it.
-    pub host: Option<&'a str>,
-    /// The headers.
-    pub headers: &'a HeaderMap,
-}
-
-/// The decision about a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
-    /// The request may pass.
-    Allowed(Grant),
-    /// The request is denied, for everybody or for this subject, for this reason.
-    Denied(String),
-    /// The subject is unknown, for this reason.
-    Anonymous(String),
-    /// No decision is possible now, for this reason.
-    Unavailable(String),
-}
-
-/// Why a request may pass.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Grant {
-    /// The rule allows everybody.
-    Open,
-    /// The decider allowed the question.
-    Answered {
-        /// The question.
-        item: Box<CheckItem>,
-        /// The state that the answer comes from.
-        zookie: String,
-    },
-    /// Another system decides about such resources. Includes this system's own verdict if the two are compared.
-    Elsewhere(Option<Box<Verdict>>),
-}
 
 /// Decides about requests by rules and a decider.
 #[derive(Debug)]
@@ -99,7 +58,7 @@ impl<D: Decide> Gate<D> {
     async fn verdict(&self, original: &OriginalRequest<'_>) -> Verdict {
         let fetch = self.rulebook.current().tokens.pending(original);
         if let Some(fetch) = fetch {
-            // Afterwards it is judged by the keys from before.
+            // After the timeout, the token is verified with the keys from before.
             let _ = Box::pin(tokio::time::timeout(KEYS_PATIENCE, fetch)).await;
         }
         let explained = {
@@ -214,77 +173,4 @@ fn alias<'h>(headers: &'h HeaderMap, trusted: &[HeaderName]) -> Option<&'h Heade
             read.starts_with("x-quorate-") || trusted.iter().any(|name| *name == read.as_str())
         }
     })
-}
-
-// The headers that a gateway adds to a request before the application receives it.
-//
-// Invariant: all of these headers are always set, and never empty. If one were missing, a gateway would let the
-// client's own header pass; and some gateways drop empty ones.
-
-/// The headers, in the order of the values from [`granted`].
-pub const GRANTED: [HeaderName; 5] = [
-    HeaderName::from_static("x-quorate-decision"),
-    HeaderName::from_static("x-quorate-subject"),
-    HeaderName::from_static("x-quorate-resource"),
-    HeaderName::from_static("x-quorate-permission"),
-    HeaderName::from_static("x-quorate-zookie"),
-];
-
-/// The value of a header without information.
-const NOTHING: HeaderValue = HeaderValue::from_static("-");
-
-/// The headers and their values for a request that may pass.
-pub(crate) fn granted(grant: &Grant) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-    let value = |text: String| HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()).unwrap_or(NOTHING);
-    let (decision, answered) = match grant {
-        Grant::Open => ("open", None),
-        Grant::Answered { item, zookie } => ("allowed", Some((item, zookie))),
-        Grant::Elsewhere(None) => ("off", None),
-        Grant::Elsewhere(Some(verdict)) => match verdict.as_ref() {
-            Verdict::Allowed(Grant::Answered { item, zookie }) => ("shadow-allowed", Some((item, zookie))),
-            Verdict::Allowed(Grant::Open | Grant::Elsewhere(_)) => ("shadow-allowed", None),
-            Verdict::Denied(_) | Verdict::Anonymous(_) => ("shadow-denied", None),
-            Verdict::Unavailable(_) => ("shadow-undecided", None),
-        },
-    };
-    let decision = HeaderValue::from_static(decision);
-    let values = match answered {
-        None => [decision, NOTHING, NOTHING, NOTHING, NOTHING],
-        Some((item, zookie)) => [
-            decision,
-            value(item.subject.to_string()),
-            value(item.resource.to_string()),
-            value(item.permission.to_string()),
-            value(zookie.clone()),
-        ],
-    };
-    GRANTED.into_iter().zip(values)
-}
-
-// The responses to clients whose requests do not pass. The detailed reasons are only for operators: they name headers,
-// claims and rules.
-
-/// The response to a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DeniedResponse {
-    pub(crate) code: StatusCode,
-    pub(crate) text: &'static str,
-}
-
-/// Returns the grant of an allowed request, and a refusal for everything else.
-pub(crate) fn grant(verdict: Verdict, original: &OriginalRequest<'_>) -> Result<Grant, DeniedResponse> {
-    let (refused, why) = match verdict {
-        Verdict::Allowed(grant) => return Ok(grant),
-        Verdict::Denied(why) => (DeniedResponse { code: StatusCode::FORBIDDEN, text: "access denied\n" }, why),
-        Verdict::Anonymous(why) => {
-            (DeniedResponse { code: StatusCode::UNAUTHORIZED, text: "credentials needed\n" }, why)
-        }
-        Verdict::Unavailable(why) => {
-            let text = "access cannot be decided now; try again later\n";
-            (DeniedResponse { code: StatusCode::SERVICE_UNAVAILABLE, text }, why)
-        }
-    };
-    let path = original.target.split('?').next().unwrap_or_default();
-    tracing::debug!(code = refused.code.as_u16(), method = original.method, path, why, "a request does not pass");
-    Err(refused)
 }

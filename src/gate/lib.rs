@@ -8,22 +8,23 @@ mod decide;
 mod envoy;
 pub mod forward_auth;
 mod gate;
-#[cfg(test)]
-mod gateway_tests;
 mod id_encoding;
 mod reloadable_rules;
+mod response;
 mod rules;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
 pub use envoy::ExtAuthz;
-pub use gate::GRANTED;
-pub use gate::{Explained, Gate, Grant, OriginalRequest, PATIENCE, Verdict, explain};
+pub use gate::{Explained, Gate, PATIENCE, explain};
 pub use id_encoding::{from_id, to_id};
+pub use response::GRANTED;
+pub use verdict::{Grant, OriginalRequest, Verdict};
 // The public items of `quorate-edge` name these, so its users reach them here.
 pub use quorate_audit as audit;
 pub use quorate_tokens::{ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerKeys, JwtSettings, Keys, KeysError};

@@ -1,5 +1,7 @@
 //! Tests requests as gateways send them, with rules as people write them.
 
+mod gateways;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +14,11 @@ use tower::ServiceExt as _;
 use crate::claims::Trust;
 use crate::decide::{Cause, Freshness};
 use crate::forward_auth::{Origin, router};
-use crate::gate::{Gate, Grant, OriginalRequest, PATIENCE, Verdict, granted};
+use crate::gate::{Gate, PATIENCE};
+use crate::response::granted;
 use crate::rules::{MappingError, RuleWarningKind, Rules};
 use crate::testing::{FixedDecider, ZOOKIE, headers, text};
+use crate::verdict::{Grant, OriginalRequest, Verdict};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"

@@ -1,4 +1,5 @@
-//! Makes the audit log's line for a call.
+//! Makes the audit log's line for a call: the middleware that decides which calls get one, the caller from connection
+//! and headers, and the outcome from the answer.
 //!
 //! Invariant: a change whose client got an answer has a line, or, if lines are not required, was counted as lost. A
 //! change that its client cancelled has a line that says so. A check whose line is required is not answered without it.

@@ -149,7 +149,7 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partial_replica::StateBuilder;
+    use crate::state_builder::StateBuilder;
     use crate::testing::{RELATIONS, SCHEMA, following, loaded, page, schema, take};
 
     fn state(index: u64) -> Arc<State> {

@@ -21,7 +21,6 @@ pub(crate) use backlog::BacklogMessage;
 use quorate_core::enforcement::EnforcementPoint;
 use registry::Registry;
 pub(crate) use service::DownstreamService;
-pub use service::Keyring;
 use tokio::sync::{Notify, watch};
 
 use crate::clock;

@@ -1,25 +1,22 @@
 //! `quorate.v1.EdgeService` on an edge: other edges follow it as they follow a node, if their keys allow it.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use http::HeaderMap;
-use quorate_audit::TokenHolder;
 use quorate_convert::{to_questions, to_status};
-use quorate_core::model::{Error, ErrorCode, KeyBinding};
+use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
-    DigestScopeRequest, DigestScopeResponse, Fenced, FollowRequest, FollowResponse, ListKeyUseResponse,
-    ListPointsRequest, ListPointsResponse, RemovePointRequest, RemovePointResponse, SetPointModeRequest,
-    SetPointModeResponse, WaitEnforcedRequest, WaitEnforcedResponse,
+    DigestScopeRequest, DigestScopeResponse, Fenced, FollowRequest, FollowResponse, ListPointsRequest,
+    ListPointsResponse, RemovePointRequest, RemovePointResponse, SetPointModeRequest, SetPointModeResponse,
+    WaitEnforcedRequest, WaitEnforcedResponse,
 };
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -28,7 +25,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 use crate::clock;
-use crate::edge::Shared;
+use crate::keyring::Keyring;
+use crate::shared::Shared;
 
 /// The most messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -166,41 +164,5 @@ impl EdgeService for DownstreamService {
 
     async fn wait_enforced(&self, _: Request<WaitEnforcedRequest>) -> Result<Response<WaitEnforcedResponse>, Status> {
         of_nodes()
-    }
-}
-
-// The permissions of keys to ask an edge, and to follow it.
-
-/// Keys that are managed elsewhere, such as in a file.
-pub trait Keyring: Debug + Send + Sync {
-    /// What the questions of the bearer of a key are limited to, or why it may ask none.
-    fn may_ask(&self, key: &str) -> Result<KeyBinding, Error>;
-
-    /// The name of a key, for the audit log.
-    fn name(&self, _key: &str) -> Option<String> {
-        None
-    }
-
-    /// The holder of a key that is a token, for the audit log.
-    fn token_holder(&self, _key: &str) -> Option<TokenHolder> {
-        None
-    }
-
-    /// The limits for edges that follow this one with this key and for their calls, or why there can be none.
-    fn edges(&self, key: &str) -> Result<(PointLimits, KeyBinding), Error>;
-
-    /// What to wait for before a key is judged: it may be a token that is signed by a new key of its issuer.
-    fn pending(&self, _key: &str) -> Option<BoxFuture<'static, ()>> {
-        None
-    }
-
-    /// When a key ends, in seconds since 1970, if it is a token. A token that is no longer valid has an end in the past.
-    fn ends_at_s(&self, _key: &str) -> Option<u64> {
-        None
-    }
-
-    /// When each key was last presented; `None` if that is not recorded.
-    fn uses(&self) -> Option<ListKeyUseResponse> {
-        None
     }
 }

@@ -24,9 +24,8 @@ use super::backlog::{BacklogMessage, BacklogPosition};
 use super::floors::FollowerFloors;
 use super::registry::DownstreamEdge;
 use crate::clock;
-use crate::edge::Shared;
-use crate::partial_replica::Relations;
-use crate::state::{Schemas, SentSuspensions, State, to_suspended};
+use crate::shared::Shared;
+use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 
 /// The number of relationships in a message.
 const PAGE: usize = 500;

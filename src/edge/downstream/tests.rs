@@ -21,10 +21,13 @@ use tonic::Streaming;
 use tonic::transport::Endpoint;
 
 use super::*;
+use crate::answer::NoAnswer;
 use crate::cluster_client::ClusterEndpoints;
-use crate::edge::{Edge, NotReadyReason, Settings};
-use crate::queries::NoAnswer;
+use crate::edge::Edge;
+use crate::keyring::Keyring;
+use crate::not_ready::NotReadyReason;
 use crate::server::{EdgeListener, EdgeServices, serve};
+use crate::settings::Settings;
 use crate::testing::{Node, Stream, changes, progress, question, until};
 
 /// A keyring that lets edges with a key follow, for questions about documents.

@@ -1,17 +1,20 @@
 //! Tests an edge with a simulated node.
 
 use futures::FutureExt as _;
+use quorate_core::model::Decision;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::follow_request::Message as Asked;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{ConfirmIndex, Fenced, PointFloors};
+use tokio::sync::Notify;
 use tonic::{Response, Status};
 
 use super::*;
+use crate::clock;
 use crate::forwarding::{ForwardError, afresh};
-use crate::queries::Freshness;
+use crate::freshness::Freshness;
 use crate::testing::{Node, changes, progress, question, until};
 
 fn settings(node: &Node) -> Settings {

@@ -99,9 +99,10 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::downstream::Keyring;
-    use crate::edge::{Edge, Settings};
+    use crate::edge::Edge;
+    use crate::keyring::Keyring;
     use crate::server::keys::admit;
+    use crate::settings::Settings;
     use crate::testing::Node;
 
     /// A keyring with one key, until that is withdrawn.

@@ -25,11 +25,12 @@ use tonic::Code;
 
 use super::keys;
 use super::pagination::part;
+use crate::answer::NoAnswer;
 use crate::call_record::{note_forwarded, note_gateway_question};
-use crate::cluster_client::ErrorInfo;
-use crate::edge::Shared;
+use crate::error_info::ErrorInfo;
 use crate::forwarding::{ForwardError, afresh};
-use crate::queries::{Freshness, NoAnswer};
+use crate::freshness::Freshness;
+use crate::shared::Shared;
 use crate::state::State;
 
 /// The decision of the system being replaced: `allow` or `deny`. A gateway must set or remove this header.
@@ -219,7 +220,7 @@ impl Decide for GatewayDecider {
     ) -> Result<FoundObjects, DecisionError> {
         keys::require(keys::RESOURCES, [&question.resource_type])?;
         bounded(&context)?;
-        let found = self.0.resources((question, context), &freshness(&asking.freshness)).await;
+        let found = self.0.resources(question, context, &freshness(&asking.freshness)).await;
         let mut found = found.map_err(|why| DecisionError::from(self.0.refuse(why)))?;
         found.all.retain(|found| found.decision == Decision::Allowed);
         let zookie = found.zookie.encode();

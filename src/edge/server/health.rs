@@ -10,7 +10,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::edge::Shared;
+use crate::shared::Shared;
 
 /// How often watchers receive the status, whether it changed or not.
 const PULSE: Duration = Duration::from_secs(1);

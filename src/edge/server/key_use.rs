@@ -9,7 +9,7 @@ use quorate_wire::quorate::v1::{ListKeyUseRequest, ListKeyUseResponse};
 use tonic::{Request, Response, Status};
 
 use super::keys::binding_for;
-use crate::downstream::Keyring;
+use crate::keyring::Keyring;
 
 /// Serves the use of the keys in a keyring, if there is one.
 pub(super) struct KeyUseService(pub(super) Option<Arc<dyn Keyring>>);

@@ -18,7 +18,7 @@ use quorate_core::model::{Error, ErrorCode, KeyBinding, TypeName};
 use quorate_tokens::ExpiringBody;
 
 use crate::call_record::note_refusal;
-use crate::downstream::Keyring;
+use crate::keyring::Keyring;
 
 /// A separate header for gateways, whose requests contain the credentials of somebody else.
 pub(super) static KEY: HeaderName = HeaderName::from_static("quorate-key");

@@ -6,7 +6,7 @@ use quorate_audit::ACTOR;
 use quorate_core::model::{Error, ErrorCode, Language};
 
 use super::keys::KEY;
-use crate::edge::Shared;
+use crate::shared::Shared;
 
 /// The prefix of the cluster's own metadata, which change the meaning of a question.
 const OWN: &str = "quorate-";
@@ -56,7 +56,8 @@ mod tests {
 
     use super::*;
     use crate::cluster_client::ClusterEndpoints;
-    use crate::edge::{Edge, Settings};
+    use crate::edge::Edge;
+    use crate::settings::Settings;
     use crate::testing::Node;
 
     #[tokio::test]

@@ -84,9 +84,10 @@ mod tests {
     use quorate_wire::quorate::v1::follow_response::Message;
 
     use super::*;
-    use crate::edge::{Edge, Settings};
+    use crate::edge::Edge;
     use crate::server::gateway_decider::GatewayDecider;
     use crate::server::keys::with_binding;
+    use crate::settings::Settings;
     use crate::testing::{Node, changes, progress, until};
 
     /// The documents that tom can view, one on each page.

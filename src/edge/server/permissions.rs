@@ -30,9 +30,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{keys, metadata};
 use crate::call_record::note_forwarded;
-use crate::edge::Shared;
 use crate::forwarding::afresh;
-use crate::queries::{Freshness, ListResult};
+use crate::freshness::Freshness;
+use crate::queries::ListResult;
+use crate::shared::Shared;
 
 /// The metadata by which clients request the trace of a check, as an alternative to `with_tracing`.
 static TRACE_HEADER: HeaderName = HeaderName::from_static("io.spicedb.requestdebuginfo");
@@ -150,7 +151,7 @@ impl PermissionsService for Permissions {
             let request = upstream_form.request::<CheckPermissionRequest>(request);
             async move { node(channel).check_permission(request).await }.boxed()
         });
-        // Boxed: the future of every check has room for all that is not, and few are forwarded.
+        // Boxed, so that the future of each check is small: few are forwarded.
         let mut answer = Box::pin(ask).await?;
         let decision = to_decision(answer.permissionship(), answer.partial_caveat_info.as_ref());
         note_forwarded([(&item, decision.as_ref())], token_text(answer.checked_at.as_ref()));
@@ -209,12 +210,12 @@ impl PermissionsService for Permissions {
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
         let mut request = self.message(request)?;
-        let question = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
-        keys::require(keys::RESOURCES, [&question.0.resource_type]).map_err(to_status)?;
+        let (question, context) = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
+        keys::require(keys::RESOURCES, [&question.resource_type]).map_err(to_status)?;
         // All pages must come from one state, which an edge does not keep.
         let is_paged = request.optional_limit != 0 || request.optional_cursor.is_some();
         let freshness = if is_paged { Freshness::OfNode } else { Freshness::of(request.consistency.as_ref()) };
-        let why = match self.shared.resources(question, &freshness).await {
+        let why = match self.shared.resources(question, context, &freshness).await {
             Ok(ListResult { all, zookie, .. }) => {
                 self.shared.metrics.answered.inc();
                 let zookie = zookie.encode();
@@ -309,7 +310,8 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::edge::{Edge, Settings};
+    use crate::edge::Edge;
+    use crate::settings::Settings;
     use crate::testing::Node;
 
     #[tokio::test]

@@ -24,10 +24,10 @@ use tower::Service;
 
 use super::fast_path::FastPath;
 use super::keys::{CHECK, CHECKS, Keys, RESOURCES, SUBJECTS, is_grpc, shown};
+use crate::answer::NoAnswer;
 use crate::call_record::CallRecord;
-use crate::cluster_client::ErrorInfo;
-use crate::edge::Shared;
-use crate::queries::NoAnswer;
+use crate::error_info::ErrorInfo;
+use crate::shared::Shared;
 
 /// The call of Envoy.
 const ENVOY: &str = "envoy.service.auth.v3.Authorization/Check";

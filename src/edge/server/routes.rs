@@ -31,9 +31,11 @@ use super::metadata;
 use super::permissions::Permissions;
 use super::recorder::Recorder;
 use super::rule_warnings::{self, WatchedRules};
-use crate::downstream::{DownstreamService, Keyring};
-use crate::edge::{Edge, Shared};
-use crate::queries::NoAnswer;
+use crate::answer::NoAnswer;
+use crate::downstream::DownstreamService;
+use crate::edge::Edge;
+use crate::keyring::Keyring;
+use crate::shared::Shared;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -194,7 +196,7 @@ mod tests {
 
     use super::*;
     use crate::cluster_client::ClusterEndpoints;
-    use crate::edge::Settings;
+    use crate::settings::Settings;
     use crate::testing::Node;
 
     /// The responses of an edge without a lease.

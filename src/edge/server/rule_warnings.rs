@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_gate::{ReloadableRules, RuleWarning};
 
-use crate::edge::Shared;
+use crate::shared::Shared;
 
 /// The rules in force, and the edge that answers by them.
 #[derive(Clone)]

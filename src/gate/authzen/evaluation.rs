@@ -4,8 +4,8 @@ use quorate_core::model::{Decision, limits};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::reply::{Refusal, Reply, code};
 use super::request::{Actions, Fields, question};
-use super::router::{Refusal, Reply, code};
 use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QuestionContext};
 
 /// A decision in the format of the protocol. The context is for people; a client may reject an allow whose context it

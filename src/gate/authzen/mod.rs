@@ -5,16 +5,16 @@
 //! concern the request itself.
 
 mod evaluation;
+mod reply;
 mod request;
 mod router;
 mod search;
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use http::{HeaderValue, Response};
+use reply::{Refusal, Reply};
 pub use request::Actions;
 use request::Fields;
-use router::Refusal;
-use router::Reply;
 pub use router::{CONFIGURATION, PublicAddress, description, router};
 
 use crate::decide::{Decide, DecisionError, Freshness, QuestionContext};

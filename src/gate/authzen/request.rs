@@ -1,5 +1,5 @@
 //! The bodies of requests: JSON objects whose fields are read on demand. Unknown fields are ignored, as the protocol
-//! requires.
+//! requires. Also converts their terms to questions: actions to permissions, properties to the values for conditions.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use quorate_core::engine::CheckItem;
 use quorate_core::model::{Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
 use serde_json::{Map, Value};
 
-use super::router::Refusal;
+use super::reply::Refusal;
 use crate::decide::{Cause, DecisionError};
 use crate::id_encoding::to_id_of;
 

@@ -1,22 +1,23 @@
-//! An AuthZEN router for one decider, for listeners that check the client's key separately.
+//! The routers of AuthZEN: the endpoints of one decider, for listeners that check the client's key separately, and
+//! `/.well-known/authzen-configuration`, which lists them under the listener's public address.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use quorate_core::model::{StoreRef, limits};
 use serde_json::json;
 
+use super::reply::Refusal;
 use super::{Endpoint, REQUEST_ID, answer};
-use crate::decide::{Cause, Decide, DecisionError};
+use crate::decide::Decide;
 use crate::reloadable_rules::ReloadableRules;
 
 /// Serves the description of the endpoints, which needs no key: of those at `address`, and of those behind
@@ -62,8 +63,6 @@ pub fn router<D: Decide + 'static>(decide: Arc<D>, rulebook: Arc<ReloadableRules
         router.route(endpoint.path(), post(handle))
     })
 }
-
-// Serves `/.well-known/authzen-configuration`, which lists the endpoints.
 
 /// The path of the description of a host's endpoints. For endpoints under a path, that path is appended.
 pub const CONFIGURATION: &str = "/.well-known/authzen-configuration";
@@ -125,69 +124,4 @@ fn configuration(address: &Result<PublicAddress, &'static str>, path: &str) -> R
     let mut response = Response::new(text.to_string());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
-}
-
-// Requests without an answer: an HTTP status, and a text with the reason.
-
-/// Why a request has no answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
-    pub(super) code: StatusCode,
-    pub(super) message: String,
-    retry_after: Option<Duration>,
-}
-
-impl Refusal {
-    /// The request does not conform to the protocol.
-    pub(super) fn malformed(message: impl Into<String>) -> Self {
-        Self { code: StatusCode::BAD_REQUEST, message: message.into(), retry_after: None }
-    }
-
-    pub(super) fn into_response(self) -> Response<String> {
-        let mut response = Response::new(self.message);
-        *response.status_mut() = self.code;
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        if self.code == StatusCode::UNAUTHORIZED {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        if let Some(wait) = self.retry_after {
-            let seconds = wait.as_millis().div_ceil(1_000);
-            headers.insert(RETRY_AFTER, HeaderValue::from(u64::try_from(seconds).unwrap_or(u64::MAX)));
-        }
-        response
-    }
-}
-
-impl From<DecisionError> for Refusal {
-    fn from(DecisionError { cause, message, retry_after }: DecisionError) -> Self {
-        Self { code: code(cause), message, retry_after }
-    }
-}
-
-/// The HTTP status for a request that cannot be answered.
-pub(super) fn code(cause: Cause) -> StatusCode {
-    match cause {
-        Cause::Unknown | Cause::Unfit | Cause::Malformed => StatusCode::BAD_REQUEST,
-        Cause::NoStore => StatusCode::NOT_FOUND,
-        Cause::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Cause::Forbidden => StatusCode::FORBIDDEN,
-        Cause::Busy => StatusCode::TOO_MANY_REQUESTS,
-        Cause::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-    }
-}
-
-// What an evaluation or a search answers with.
-
-/// An answer, with the state that it comes from.
-pub(super) struct Reply {
-    pub(super) text: String,
-    pub(super) zookie: String,
-}
-
-impl Reply {
-    pub(super) fn new(answer: &impl serde::Serialize, zookie: String) -> Self {
-        let text = serde_json::to_string(answer).expect("texts, numbers and lists of them are always JSON");
-        Self { text, zookie }
-    }
 }

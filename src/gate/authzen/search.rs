@@ -5,8 +5,8 @@ use quorate_core::model::{Decision, Language, ObjectId, RelationName, SubjectRef
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use super::reply::{Refusal, Reply};
 use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
-use super::router::{Refusal, Reply};
 use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QuestionContext};
 use crate::id_encoding::from_id_of;
 

@@ -1,4 +1,4 @@
-//! The service that Envoy calls for each request.
+//! The service that Envoy calls for each request, and its responses.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -15,7 +15,9 @@ use tonic_prost::ProstCodec;
 use super::messages as wire;
 use super::messages::{CheckRequest, CheckResponse, HttpRequest};
 use crate::decide::Decide;
-use crate::gate::{DeniedResponse, Gate, Grant, OriginalRequest, grant, granted};
+use crate::gate::Gate;
+use crate::response::{DeniedResponse, grant, granted};
+use crate::verdict::{Grant, OriginalRequest};
 
 /// The most bytes of a request with its headers. With `with_request_body`, Envoy would send the body too.
 const REQUEST_BYTES: usize = 1 << 20;

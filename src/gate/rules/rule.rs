@@ -1,4 +1,4 @@
-//! One rule: the requests to which it applies, and the question for each of them.
+//! One rule: the requests to which it applies, and what it makes of each: a question, or a refusal.
 
 use std::collections::BTreeMap;
 

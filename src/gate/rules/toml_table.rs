@@ -1,5 +1,5 @@
 //! Tables of TOML, read key by key. Each value has its position, and a key that is not read is an error: a misspelled
-//! key must not make a rule wider.
+//! key must not make a rule wider. Also reads the table `[jwt]`, and has the errors of a file, with their positions.
 
 use std::fmt;
 use std::path::PathBuf;

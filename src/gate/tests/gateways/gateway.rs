@@ -1,4 +1,4 @@
-//! A gateway process with the configuration from the documentation, on its own ports.
+//! A gateway process with the configuration from the documentation, on its own ports, and where each kind is installed.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};

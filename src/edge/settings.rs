@@ -1,0 +1,57 @@
+//! The settings of an edge, and their defaults.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_audit::AuditLog;
+use quorate_core::schema::Question;
+
+use crate::cluster_client::ClusterEndpoints;
+
+/// The settings of an edge.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Its name, for people.
+    pub name: String,
+    /// The questions that it answers by itself.
+    pub questions: Vec<Question>,
+    /// The cluster, or edges that serve others.
+    pub ways: ClusterEndpoints,
+    /// The folder for a copy of its state; `None` for no copy. Each edge needs its own folder.
+    pub folder: Option<PathBuf>,
+    /// Whether a node answers what the edge cannot: questions out of its scope, and those that need a fresher state.
+    pub forwards: bool,
+    /// How long a question waits for a state that is fresh enough, before it is forwarded.
+    pub patience: Duration,
+    /// Compares one in this many answers with the cluster's; 0 for none.
+    pub compare_one_in: u64,
+    /// How often its whole state is compared; zero for never.
+    pub compare_all_every: Duration,
+    /// The greatest age of the state by which it decides without a lease, if it may. Then no write waits for it.
+    pub max_staleness: Option<Duration>,
+    /// Whether other edges may follow this one.
+    pub serves_edges: bool,
+    /// The log of the decisions that [`serve`](crate::serve) gives.
+    pub audit: Option<Arc<AuditLog>>,
+}
+
+impl Settings {
+    /// Settings for an edge that has no copy on the disk, and forwards the questions that it cannot answer.
+    #[must_use]
+    pub fn new(name: impl Into<String>, questions: Vec<Question>, ways: ClusterEndpoints) -> Self {
+        Self {
+            name: name.into(),
+            questions,
+            ways,
+            folder: None,
+            forwards: true,
+            patience: Duration::from_millis(50),
+            compare_one_in: 1_000,
+            compare_all_every: Duration::from_secs(600),
+            max_staleness: None,
+            serves_edges: false,
+            audit: None,
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! What the tasks of an edge share: its newest state, the lease under which it may answer, and the rules for answers.
+//!
+//! A question takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
+//! consists of a few numbers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use quorate_convert::Zookie;
+use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
+use quorate_core::engine::{Budget, CancelToken, CheckItem};
+use quorate_core::model::{Decision, Floor, Language, StoreId, StoreRef, TypeName};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::answer::{Answer, NoAnswer};
+use crate::clock;
+use crate::cluster_client::ClusterClient;
+use crate::downstream::Downstream;
+use crate::metrics::Metrics;
+use crate::not_ready::{NotReady, NotReadyReason};
+use crate::settings::Settings;
+use crate::staleness::Staleness;
+use crate::state::State;
+use crate::thread_pool::ThreadPool;
+
+/// Filters of the log know this code by this name.
+const LOG_TARGET: &str = "quorate_edge::edge";
+/// The limits for a question on the calling thread: some hundred microseconds, and a small part of its stack.
+const AT_ONCE_DEPTH: u32 = 64;
+const AT_ONCE_STEPS: u64 = 256;
+const AT_ONCE_CAVEAT_STEPS: u64 = 5_000;
+
+/// What the tasks of an edge share.
+pub(crate) struct Shared {
+    pub(crate) settings: Settings,
+    pub(crate) instance: u64,
+    /// Replaced when the edge follows another cluster: indexes of two clusters cannot be compared.
+    pub(crate) point: ArcSwap<EnforcementPoint>,
+    pub(crate) state: ArcSwapOption<State>,
+    /// The index of the state. Notified of each new state and each lease.
+    pub(crate) changed: watch::Sender<u64>,
+    /// Notified when everything must be loaded again.
+    pub(crate) anew: Notify,
+    pub(crate) age: Staleness,
+    /// The greatest age in milliseconds of the state by which the edge may decide without a lease, as agreed with the
+    /// cluster; 0 if it may not.
+    unawaited_ms: AtomicU64,
+    /// Whether the state is known to be wrong.
+    discarded: AtomicBool,
+    /// The failure of the last stream, until there is a lease.
+    pub(crate) trouble: watch::Sender<Option<NotReady>>,
+    /// The edges that follow this one.
+    pub(crate) below: Downstream,
+    pub(crate) cluster: ClusterClient,
+    pub(crate) pool: ThreadPool,
+    pub(crate) metrics: Metrics,
+    pub(crate) stop: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+    asked: AtomicU64,
+    samples: mpsc::Sender<SampledAnswer>,
+}
+
+/// An answer to compare with that of the cluster.
+pub(crate) struct SampledAnswer {
+    pub(crate) item: CheckItem,
+    pub(crate) decision: Decision,
+    pub(crate) state: Arc<State>,
+}
+
+impl Shared {
+    pub(crate) fn new(settings: Settings, instance: u64, samples: mpsc::Sender<SampledAnswer>) -> Self {
+        Self {
+            instance,
+            point: ArcSwap::default(),
+            state: ArcSwapOption::empty(),
+            changed: watch::Sender::new(0),
+            anew: Notify::new(),
+            age: Staleness::default(),
+            unawaited_ms: AtomicU64::new(0),
+            discarded: AtomicBool::new(false),
+            trouble: watch::Sender::new(None),
+            below: Downstream::default(),
+            cluster: ClusterClient::new(settings.ways.clone()),
+            pool: ThreadPool::new(),
+            metrics: Metrics::new(&settings.audit.as_ref().map(|log| log.metrics().clone()).unwrap_or_default()),
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            asked: AtomicU64::new(0),
+            samples,
+            settings,
+        }
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        let may_answer = || self.point.load().begin(clock::now()).is_some() || self.goes_on();
+        !self.is_discarded() && self.state.load().is_some() && may_answer()
+    }
+
+    /// Why the edge cannot answer now.
+    pub(crate) fn obstacle(&self) -> Option<NotReady> {
+        if self.is_ready() {
+            return None;
+        }
+        if let Some(trouble) = &*self.trouble.borrow() {
+            return Some(trouble.clone());
+        }
+        let (kind, message) = match &*self.state.load() {
+            None => (NotReadyReason::Loading, "it is loading"),
+            Some(_) => (NotReadyReason::NoLease, "it has no valid lease"),
+        };
+        Some(NotReady { kind, message: message.to_owned() })
+    }
+
+    /// The schema language of the store, which defines the valid names in questions. While the edge loads, it has no
+    /// answers, and must not call a name wrong that its store may have: OpenFGA's rules accept the names of both.
+    pub(crate) fn language(&self) -> Language {
+        self.state.load().as_deref().map_or(Language::Openfga, State::language)
+    }
+
+    /// Whether a client that names `store` means the one that this edge follows. Without `--store`, an edge only knows
+    /// whether that is the default one.
+    pub(crate) fn follows(&self, store: &[u8]) -> bool {
+        let is_default = |store: &[u8]| {
+            let store = std::str::from_utf8(store).ok().and_then(|text| text.parse::<StoreRef>().ok());
+            store.is_some_and(|store| store.is_default())
+        };
+        match &self.settings.ways.store {
+            Some(own) => own.as_bytes() == store || (is_default(own.as_bytes()) && is_default(store)),
+            None => {
+                let state = self.state.load();
+                is_default(store) && state.as_ref().is_none_or(|state| state.zookie.store == StoreId::DEFAULT)
+            }
+        }
+    }
+
+    /// Allows decisions without a lease by a state of up to this age, as no write waits for it; `None` forbids them.
+    pub(crate) fn agree(&self, max_staleness: Option<Duration>) {
+        let most = max_staleness.min(self.settings.max_staleness).unwrap_or_default();
+        self.unawaited_ms.store(u64::try_from(most.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// The greatest age of the state by which it may decide without a lease; `None` if it may not.
+    pub(crate) fn agreed(&self) -> Option<Duration> {
+        Some(self.unawaited_ms.load(Relaxed)).filter(|most| *most > 0).map(Duration::from_millis)
+    }
+
+    /// Whether the edge may decide now without a lease.
+    fn goes_on(&self) -> bool {
+        self.agreed().is_some_and(|most| self.age.get(clock::now()).is_some_and(|age| age <= most))
+    }
+
+    /// Checks that an answer about objects of these types meets their floors.
+    pub(crate) fn meets_floors<'a>(
+        &self,
+        state: &State,
+        about: impl IntoIterator<Item = &'a TypeName>,
+    ) -> Result<(), NoAnswer> {
+        if state.floors.by_type.is_empty() {
+            return Ok(());
+        }
+        match state.floors.strictest(about) {
+            None => Ok(()),
+            Some((Floor::MaxStaleness(most), _)) if self.age.get(clock::now()).is_some_and(|age| age <= most) => Ok(()),
+            Some((Floor::MaxStaleness(_) | Floor::FullyConsistent, by)) => Err(NoAnswer::BelowFloor(by)),
+        }
+    }
+
+    /// The index before which neither this edge nor its followers answer any more.
+    pub(crate) fn confirmed(&self) -> u64 {
+        self.below.confirmed(&self.point.load())
+    }
+
+    /// Updates the metrics that are measured on request.
+    pub(crate) fn observe(&self) {
+        let metrics = &self.metrics;
+        metrics.ready.set(i64::from(self.is_ready()));
+        metrics.lease.set(self.point.load().lease_left(clock::now()).as_secs_f64());
+        metrics.age.set(self.age.get(clock::now()).map_or(f64::NAN, |age| age.as_secs_f64()));
+        metrics.edges.set(i64::try_from(self.below.count()).unwrap_or(i64::MAX));
+        metrics.obstructed_by(self.obstacle().map(|obstacle| obstacle.kind));
+        if let Some(state) = &*self.state.load() {
+            let whole = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+            metrics.index.set(i64::try_from(state.revision().index()).unwrap_or(i64::MAX));
+            metrics.relationships.set(whole(state.size.relationships));
+            metrics.bytes.set(whole(state.size.bytes));
+        }
+    }
+
+    /// The limits for a question on the calling thread.
+    pub(crate) fn at_once() -> Budget {
+        Budget {
+            max_depth: AT_ONCE_DEPTH,
+            max_steps: AT_ONCE_STEPS,
+            max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
+            cancel_token: CancelToken::default(),
+        }
+    }
+
+    pub(crate) fn check_at_once(&self, item: &CheckItem) -> Result<Answer, NoAnswer> {
+        self.check(item, &Self::at_once())
+    }
+
+    /// Answers from the newest state, if the edge may answer.
+    pub(crate) fn check(&self, item: &CheckItem, budget: &Budget) -> Result<Answer, NoAnswer> {
+        self.answer(|state| {
+            self.meets_floors(state, [&item.resource.object_type])?;
+            let decision = state.check(item, budget)?;
+            self.sample(item, &decision, state);
+            Ok(decision)
+        })
+        .map(|(decision, zookie)| Answer { decision, zookie })
+    }
+
+    /// Begins an answer, if the edge may give one now: with a ticket, or without a lease if no write waits for this edge.
+    pub(crate) fn begin(&self, point: &EnforcementPoint) -> Result<Option<CheckGuard>, NoAnswer> {
+        let ticket = point.begin(clock::now());
+        if self.is_discarded() || (ticket.is_none() && !self.goes_on()) {
+            Err(NoAnswer::Unavailable)
+        } else {
+            Ok(ticket)
+        }
+    }
+
+    /// Whether an answer that began with this ticket may be given now. The ticket must live until then.
+    pub(crate) fn may_answer(&self, point: &EnforcementPoint, ticket: Option<&CheckGuard>) -> bool {
+        ticket.is_some_and(|ticket| point.may_answer(ticket, clock::now())) || self.goes_on()
+    }
+
+    /// Applies `decide` to the newest state, if the edge may answer both before and after that.
+    pub(crate) fn answer<T>(
+        &self,
+        decide: impl FnOnce(&Arc<State>) -> Result<T, NoAnswer>,
+    ) -> Result<(T, Zookie), NoAnswer> {
+        let point = self.point.load();
+        let ticket = self.begin(&point)?;
+        // A state is stored before the point is notified of it, so this is the ticket's state or a later one.
+        let state = self.state.load();
+        let state = state.as_ref().ok_or(NoAnswer::Unavailable)?;
+        let found = decide(state)?;
+        if self.may_answer(&point, ticket.as_ref()) { Ok((found, state.zookie)) } else { Err(NoAnswer::Unavailable) }
+    }
+
+    /// Queues one in `compare_one_in` answers for comparison with the cluster.
+    pub(crate) fn sample(&self, item: &CheckItem, decision: &Decision, state: &Arc<State>) {
+        let one_in = self.settings.compare_one_in;
+        if one_in > 0 && self.asked.fetch_add(1, Relaxed) % one_in == one_in - 1 {
+            let sample = SampledAnswer { item: item.clone(), decision: decision.clone(), state: Arc::clone(state) };
+            // If the queue is full, a later answer will be compared.
+            let _ = self.samples.try_send(sample);
+        }
+    }
+
+    /// Handles a difference from the cluster: the edge answers nothing before it has loaded everything again.
+    pub(crate) fn differs(&self, what: &str) {
+        self.discard();
+        self.metrics.differences.inc();
+        tracing::error!(target: LOG_TARGET, %what, "the edge differs from the cluster, which is a bug; it loads everything again before \
+                                it answers");
+        self.anew.notify_one();
+    }
+
+    /// Stops answering from the current state, here and in the followers.
+    pub(crate) fn discard(&self) {
+        self.discarded.store(true, Relaxed);
+        self.point.load().fenced();
+        self.age.forget();
+        self.below.discard();
+    }
+
+    /// Whether the state is known to be wrong.
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.discarded.load(Relaxed)
+    }
+
+    /// Notes that everything was loaded again.
+    pub(crate) fn replaced(&self) {
+        self.discarded.store(false, Relaxed);
+    }
+
+    /// Discards a state of another cluster, or of one that was restored.
+    pub(crate) fn begin_anew(&self) {
+        self.point.swap(Arc::default()).fenced();
+        self.age.forget();
+        self.state.store(None);
+        self.below.begin_anew();
+    }
+}

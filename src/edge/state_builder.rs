@@ -1,0 +1,379 @@
+//! Converts the messages of a node, in the order of the log, to states that can answer questions. No network and no
+//! clock: the copy on the disk consists of the same messages.
+//!
+//! The edge holds the relations that the node says it sends, and never those that this program believes to need: a
+//! relation that is not sent is *not held*, so that missing data is never taken for an absence of relationships.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_convert::{Zookie, to_stored_tuple, to_suspension_update};
+use quorate_core::engine::Plan;
+use quorate_core::graph::{GraphFull, GraphRevision, GraphWriter, RelationSet};
+use quorate_core::model::{
+    EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, RelationName, Revision, Rollout, RolloutBy,
+    RolloutShare, StoreId, SubjectMap, SuspensionStart, SuspensionUpdateKind, TimestampMs, TypeEnforcementMode,
+    TypeName,
+};
+use quorate_core::schema;
+use quorate_core::schema::Schema;
+use quorate_wire::authzed::v1::RelationshipUpdate;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::quorate::v1::floor::Least;
+use quorate_wire::quorate::v1::{
+    FollowedChanges, FollowedRelationships, FollowedRollout, FollowedSchema, Following, Loaded, PointFloors, PointMode,
+    PointModes, PointSuspensions, Progress, TypeMode,
+};
+
+use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
+
+/// Why messages do not result in a state. Everything from their stream must be discarded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StateBuilderError {
+    /// Another version of the program may understand it.
+    #[error("the node sent what this version does not understand: {0}")]
+    NotUnderstood(String),
+    /// A message that is not allowed at this point.
+    #[error("the node sent {0} out of order")]
+    OutOfOrder(&'static str),
+    /// The relationships do not fit into memory.
+    #[error(transparent)]
+    Full(#[from] GraphFull),
+}
+
+impl From<Error> for StateBuilderError {
+    fn from(error: Error) -> Self {
+        Self::NotUnderstood(error.message)
+    }
+}
+
+/// The current content, and the content that is being loaded to replace it.
+#[derive(Default)]
+pub(crate) struct StateBuilder {
+    lineage: u64,
+    store: u32,
+    held: Option<Content>,
+    loading: Option<Content>,
+    modes: Arc<EnforcementModes>,
+    sent_modes: Option<PointModes>,
+    floors: Arc<Floors>,
+    sent_floors: Option<PointFloors>,
+    /// The pages of suspended subjects so far.
+    suspension_pages: SubjectMap<SuspensionStart>,
+    /// Whether the current stream has said who is suspended.
+    has_suspensions: bool,
+}
+
+struct Content {
+    writer: GraphWriter,
+    reached: GraphRevision,
+    schemas: Arc<Schemas>,
+    at: Revision,
+    suspensions: SentSuspensions,
+    /// The index of the last change to the relationships, the schemas or the suspensions.
+    changed: Revision,
+    time: TimestampMs,
+    /// Whether there are changes that no state has yet.
+    is_new: bool,
+}
+
+impl StateBuilder {
+    /// The state from which a node may continue: its lineage and its index.
+    pub(crate) fn held(&self) -> Option<(u64, Revision)> {
+        self.held.as_ref().map(|held| (self.lineage, held.at))
+    }
+
+    /// Forgets everything, so that the next stream starts from the beginning.
+    pub(crate) fn forget(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Handles the start of a stream. Discards partly loaded content.
+    pub(crate) fn following(&mut self, message: &Following) -> Result<(), StateBuilderError> {
+        (self.loading, self.suspension_pages, self.has_suspensions) = (None, SubjectMap::default(), false);
+        if message.continues && (self.held.is_none() || (message.lineage, message.store) != (self.lineage, self.store))
+        {
+            return Err(StateBuilderError::OutOfOrder("the continuation of a state that is not held"));
+        }
+        if (message.lineage, message.store) != (self.lineage, self.store) {
+            // Indexes of another lineage, and relationships of another store, do not fit the current content.
+            self.forget();
+        }
+        (self.lineage, self.store) = (message.lineage, message.store);
+        Ok(())
+    }
+
+    pub(crate) fn schema(&mut self, message: FollowedSchema) -> Result<(), StateBuilderError> {
+        let schemas = Arc::new(read(&message)?);
+        let index = Revision::new(message.index);
+        match &mut self.held {
+            Some(held) if !message.reloads && self.loading.is_none() => {
+                held.advance(index)?;
+                if !schemas.relations.is_subset(&held.schemas.relations) {
+                    return Err(StateBuilderError::OutOfOrder("changes to relationships that it did not send"));
+                }
+                if schemas.relations != held.schemas.relations {
+                    // Relations that are not sent any more must not be held any more.
+                    held.writer.narrow(index, RelationSet::Only(schemas.relations.clone()));
+                }
+                // Each stream begins with the schemas, also one that continues.
+                if !is_same(&schemas.sent, &held.schemas.sent) {
+                    held.changed = index;
+                }
+                (held.schemas, held.is_new) = (schemas, true);
+            }
+            Some(_) | None => self.loading = Some(Content::new(schemas, index)),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn relationships(&mut self, message: FollowedRelationships) -> Result<(), StateBuilderError> {
+        let loading = self.loading.as_mut().ok_or(StateBuilderError::OutOfOrder("relationships"))?;
+        if message.relationships.len() != message.written_at.len() {
+            return Err(StateBuilderError::OutOfOrder("relationships without their indexes"));
+        }
+        for (relationship, written_at) in message.relationships.into_iter().zip(message.written_at) {
+            loading.writer.put(Revision::new(written_at), &to_stored_tuple(relationship)?)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn loaded(&mut self, message: &Loaded) -> Result<(), StateBuilderError> {
+        if let Some(mut loading) = self.loading.take() {
+            loading.writer.pack();
+            loading.changed = Revision::new(message.index);
+            self.held = Some(loading);
+        }
+        let held = self.held.as_mut().ok_or(StateBuilderError::OutOfOrder("the end of what it did not send"))?;
+        if !self.has_suspensions {
+            // An edge of an earlier build would never say that they end.
+            if held.suspensions.as_ref().is_some_and(|suspended| !suspended.is_empty()) {
+                return Err(StateBuilderError::OutOfOrder("a state without its suspensions"));
+            }
+            held.suspensions = None;
+        }
+        held.reach(message.index, message.time_ms)
+    }
+
+    /// Changes who is suspended, or takes a page of all of them.
+    pub(crate) fn suspensions(&mut self, message: &PointSuspensions) -> Result<(), StateBuilderError> {
+        let update = to_suspension_update(message)?;
+        match update.kind {
+            SuspensionUpdateKind::Change => {
+                let held = self.held.as_mut().filter(|held| self.loading.is_none() && held.suspensions.is_some());
+                let held = held.ok_or(StateBuilderError::OutOfOrder("changes of suspensions"))?;
+                held.advance(update.index)?;
+                update.apply_to(held.suspensions.get_or_insert_default());
+                (held.changed, held.is_new) = (update.index, true);
+            }
+            SuspensionUpdateKind::Page => update.apply_to(&mut self.suspension_pages),
+            SuspensionUpdateKind::LastPage => {
+                let mut all = std::mem::take(&mut self.suspension_pages);
+                update.apply_to(&mut all);
+                // Content that knows none needs them even if it is being replaced: the floors in their place end now.
+                if let Some(held) =
+                    self.held.as_mut().filter(|held| self.loading.is_none() || held.suspensions.is_none())
+                {
+                    (held.suspensions, held.is_new) = (Some(all.clone()), true);
+                }
+                if let Some(loading) = &mut self.loading {
+                    loading.suspensions = Some(all);
+                }
+                self.has_suspensions = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Who is suspended in the current content.
+    pub(crate) fn suspended(&self) -> SentSuspensions {
+        self.held.as_ref()?.suspensions.clone()
+    }
+
+    pub(crate) fn changes(&mut self, message: FollowedChanges) -> Result<(), StateBuilderError> {
+        let held =
+            self.held.as_mut().filter(|_| self.loading.is_none()).ok_or(StateBuilderError::OutOfOrder("changes"))?;
+        let index = Revision::new(message.index);
+        held.advance(index)?;
+        for RelationshipUpdate { operation, relationship } in message.updates {
+            let tuple = to_stored_tuple(relationship.unwrap_or_default())?;
+            match Operation::try_from(operation) {
+                Ok(Operation::Create | Operation::Touch) => held.writer.put(index, &tuple)?,
+                Ok(Operation::Delete) => held.writer.delete(index, &tuple.key),
+                Ok(Operation::Unspecified) | Err(_) => {
+                    return Err(StateBuilderError::NotUnderstood(format!("the operation {operation}")));
+                }
+            }
+        }
+        (held.changed, held.is_new) = (index, true);
+        Ok(())
+    }
+
+    pub(crate) fn progress(&mut self, message: &Progress) -> Result<(), StateBuilderError> {
+        match &mut self.held {
+            // The old state does not change while a new one is being loaded.
+            Some(held) if self.loading.is_none() => held.reach(message.index, message.time_ms),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Replaces the modes, which say whose decisions count.
+    pub(crate) fn modes(&mut self, message: PointModes) -> Result<(), StateBuilderError> {
+        let setting = |sent: &TypeMode| -> Result<(TypeName, TypeEnforcementMode), StateBuilderError> {
+            let mode = match PointMode::try_from(sent.mode) {
+                Ok(PointMode::Off) => EnforcementMode::Off,
+                Ok(PointMode::Shadow) => EnforcementMode::Shadow,
+                Ok(PointMode::Enforce) => EnforcementMode::Enforce,
+                Ok(PointMode::Unspecified) | Err(_) => {
+                    return Err(StateBuilderError::NotUnderstood(format!("the mode {}", sent.mode)));
+                }
+            };
+            let name = TypeName::kept(&sent.resource_type).map_err(Error::from)?;
+            Ok((name, TypeEnforcementMode { mode, share: share(sent.share)? }))
+        };
+        let by_type = message.modes.iter().map(setting).collect::<Result<_, _>>()?;
+        self.modes = Arc::new(EnforcementModes { since: Revision::new(message.index), by_type });
+        self.sent_modes = Some(message);
+        if let Some(held) = &mut self.held {
+            held.is_new = true;
+        }
+        Ok(())
+    }
+
+    /// Replaces the floors, which answers must meet.
+    pub(crate) fn floors(&mut self, message: PointFloors) -> Result<(), StateBuilderError> {
+        self.sent_floors = Some(message.clone());
+        let mut by_type = BTreeMap::new();
+        for sent in message.floors {
+            let age = match sent.least {
+                Some(Least::MaxStaleness(age)) => Duration::try_from(age).ok(),
+                Some(Least::FullyConsistent(_)) | None => None,
+            };
+            // An unknown floor is treated as the strictest one.
+            let floor = age.map_or(Floor::FullyConsistent, Floor::MaxStaleness);
+            by_type.insert(TypeName::kept(&sent.object_type).map_err(Error::from)?, floor);
+        }
+        self.floors = Arc::new(Floors { version: Revision::new(message.index), by_type });
+        if let Some(held) = &mut self.held {
+            held.is_new = true;
+        }
+        Ok(())
+    }
+
+    /// The current schemas, unless new content is being loaded to replace them.
+    pub(crate) fn schemas(&self) -> Option<Arc<Schemas>> {
+        self.held.as_ref().filter(|_| self.loading.is_none()).map(|held| Arc::clone(&held.schemas))
+    }
+
+    /// Whether new content is being loaded.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    /// The newest state, if it was not returned before.
+    pub(crate) fn state(&mut self) -> Option<State> {
+        let held = self.held.as_mut().filter(|held| held.is_new)?;
+        held.is_new = false;
+        held.writer.publish(held.at);
+        held.reached.advance(held.at);
+        let view = held.writer.graph().view(held.at).expect("it was published just now");
+        let zookie = Zookie { lineage: self.lineage, shard: 0, revision: held.at, store: StoreId::new(self.store) };
+        Some(State {
+            zookie,
+            changed: held.changed,
+            view,
+            schemas: Arc::clone(&held.schemas),
+            time: held.time,
+            size: held.writer.size(),
+            modes: Arc::clone(&self.modes),
+            sent_modes: self.sent_modes.clone(),
+            floors: Arc::clone(&self.floors),
+            sent_floors: self.sent_floors.clone(),
+            suspended: to_suspended(&held.suspensions),
+            sent_suspensions: held.suspensions.clone(),
+        })
+    }
+}
+
+impl Content {
+    fn new(schemas: Arc<Schemas>, at: Revision) -> Self {
+        let reached = GraphRevision::default();
+        let writer = GraphWriter::new(RelationSet::Only(schemas.relations.clone()), reached.clone());
+        Self {
+            writer,
+            reached,
+            schemas,
+            at,
+            suspensions: None,
+            changed: at,
+            time: TimestampMs::default(),
+            is_new: false,
+        }
+    }
+
+    fn advance(&mut self, index: Revision) -> Result<(), StateBuilderError> {
+        if index < self.at {
+            return Err(StateBuilderError::OutOfOrder("an earlier index"));
+        }
+        self.at = index;
+        Ok(())
+    }
+
+    fn reach(&mut self, index: u64, time_ms: u64) -> Result<(), StateBuilderError> {
+        self.advance(Revision::new(index))?;
+        (self.time, self.is_new) = (self.time.max(TimestampMs(time_ms)), true);
+        Ok(())
+    }
+}
+
+fn relations(message: &FollowedSchema) -> Result<Relations, StateBuilderError> {
+    let names = message.relations.iter().map(|sent| -> Result<_, StateBuilderError> {
+        let name = |error: quorate_core::model::NameError| StateBuilderError::NotUnderstood(error.to_string());
+        Ok((TypeName::kept(&sent.resource_type).map_err(name)?, RelationName::kept(&sent.relation).map_err(name)?))
+    });
+    names.collect()
+}
+
+fn read(message: &FollowedSchema) -> Result<Schemas, StateBuilderError> {
+    let not_understood = |what: &str, error: String| StateBuilderError::NotUnderstood(format!("{what}: {error}"));
+    let language = Language::ALL.into_iter().find(|language| language.name() == message.language);
+    let language = language.ok_or_else(|| not_understood("the language of the schema", message.language.clone()))?;
+    let parse = |text: &str| -> Result<Arc<Schema>, StateBuilderError> {
+        let schema = if message.written_at == 0 { Ok(Schema::default()) } else { schema::read(language, text) };
+        schema.map(Arc::new).map_err(|error| not_understood("the schema", error.to_string()))
+    };
+    let in_force = parse(&message.schema)?;
+    let rolled_out = match &message.rollout {
+        Some(rollout) => Some((rule(rollout)?, Plan::beside(parse(&rollout.schema)?, &in_force))),
+        None => None,
+    };
+    let relations = relations(message)?;
+    Ok(Schemas { in_force: Plan::new(in_force), rolled_out, relations, sent: message.clone() })
+}
+
+/// Whether two messages describe the same schemas and relations, whatever their indexes.
+fn is_same(message: &FollowedSchema, other: &FollowedSchema) -> bool {
+    let FollowedSchema { index: _, written_at, schema, language, rollout, reloads: _, relations } = message;
+    *written_at == other.written_at
+        && *schema == other.schema
+        && *language == other.language
+        && *rollout == other.rollout
+        && *relations == other.relations
+}
+
+fn share(hundredths: u32) -> Result<RolloutShare, StateBuilderError> {
+    RolloutShare::new(hundredths).ok_or_else(|| StateBuilderError::NotUnderstood(format!("a share of {hundredths}")))
+}
+
+fn rule(rollout: &FollowedRollout) -> Result<Rollout, StateBuilderError> {
+    Ok(Rollout {
+        version: rollout.version.parse()?,
+        by: if rollout.by_resource { RolloutBy::Resource } else { RolloutBy::Subject },
+        share: share(rollout.share)?,
+        started_at: Revision::new(rollout.started_at),
+    })
+}
+
+#[cfg(test)]
+mod tests;

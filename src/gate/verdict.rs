@@ -1,0 +1,46 @@
+//! The request that a gateway asks about, and the decision about it.
+
+use http::HeaderMap;
+use quorate_core::engine::CheckItem;
+
+/// A client's request, about which a gateway asks.
+#[derive(Debug, Clone, Copy)]
+pub struct OriginalRequest<'a> {
+    /// The method, such as `GET`.
+    pub method: &'a str,
+    /// The path and the query, as the client sent them.
+    pub target: &'a str,
+    /// The value of `Host`; `None` if the gateway does not say it.
+    pub host: Option<&'a str>,
+    /// The headers.
+    pub headers: &'a HeaderMap,
+}
+
+/// The decision about a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The request may pass.
+    Allowed(Grant),
+    /// The request is denied, for everybody or for this subject, for this reason.
+    Denied(String),
+    /// The subject is unknown, for this reason.
+    Anonymous(String),
+    /// No decision is possible now, for this reason.
+    Unavailable(String),
+}
+
+/// Why a request may pass.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Grant {
+    /// The rule allows everybody.
+    Open,
+    /// The decider allowed the question.
+    Answered {
+        /// The question.
+        item: Box<CheckItem>,
+        /// The state that the answer comes from.
+        zookie: String,
+    },
+    /// Another system decides about such resources. Includes this system's own verdict if the two are compared.
+    Elsewhere(Option<Box<Verdict>>),
+}
