@@ -21,7 +21,7 @@ use crate::request::{ContextualRelationships, RequestSummary};
 use crate::summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, values};
 
 /// The limit for the explanation that a path is taken from.
-pub const PATH_ROOM: ExplanationLimits = ExplanationLimits { nodes: 400, bytes: LIST_BYTES };
+pub const PATH_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 400, bytes: LIST_BYTES };
 
 /// The decisions of one call.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +30,7 @@ pub struct Decisions {
     is_sampled: bool,
     is_bulk: bool,
     count: u64,
-    chosen: Vec<Chosen>,
+    recorded: Vec<RecordedCheck>,
     /// All questions, if the call is in the sample.
     all: Questions,
     /// Those that were not allowed, and have no line of their own.
@@ -43,7 +43,7 @@ pub struct Decisions {
 
 /// A question of a chosen type.
 #[derive(Debug, Clone, PartialEq)]
-struct Chosen {
+struct RecordedCheck {
     question: String,
     answer: CheckAnswer,
     context: Option<Value>,
@@ -70,9 +70,9 @@ impl Decisions {
     pub(crate) fn new(policy: Arc<AuditPolicy>, is_sampled: bool, is_bulk: bool) -> Self {
         let all = Questions::default();
         let denied = Questions::default();
-        let chosen = Vec::new();
+        let recorded = Vec::new();
         let brought = Vec::new();
-        Self { policy, is_sampled, is_bulk, count: 0, chosen, all, denied, context: None, brought }
+        Self { policy, is_sampled, is_bulk, count: 0, recorded, all, denied, context: None, brought }
     }
 
     /// Notes a decision; `None` for a question that failed. Returns a place if the line needs a path: give it to
@@ -95,8 +95,8 @@ impl Decisions {
         if self.policy.types.contains(item.resource.object_type.as_str()) {
             let question = question_text(item);
             let context = context();
-            self.chosen.push(Chosen { question, answer, context, path: None, is_path_whole: !is_allowed });
-            return is_allowed.then(|| self.chosen.len() - 1);
+            self.recorded.push(RecordedCheck { question, answer, context, path: None, is_path_whole: !is_allowed });
+            return is_allowed.then(|| self.recorded.len() - 1);
         }
         if !self.is_bulk && (self.is_sampled || !is_allowed) {
             self.context = context();
@@ -115,22 +115,22 @@ impl Decisions {
     /// Gives the allowed question at `place` its path.
     pub fn explain(&mut self, place: usize, explanation: &Explanation) {
         let mut path = Vec::new();
-        self.follow(&explanation.root, &mut path);
+        self.collect_path(&explanation.root, &mut path);
         let mut bytes = 0;
         let fits = |step: &&PathStep| {
             bytes += step.relationship.len() + step.values.as_ref().map_or(0, |values| values.to_string().len());
             bytes <= LIST_BYTES
         };
         let shown = path.iter().take(LIST_ITEMS).take_while(fits).count();
-        if let Some(chosen) = self.chosen.get_mut(place) {
-            chosen.is_path_whole = shown == path.len() && !explanation.truncated;
+        if let Some(recorded) = self.recorded.get_mut(place) {
+            recorded.is_path_whole = shown == path.len() && !explanation.truncated;
             path.truncate(shown);
-            chosen.path = Some(path);
+            recorded.path = Some(path);
         }
     }
 
     /// Collects the relationships by which `proof` holds, from the resource to the subject.
-    fn follow(&self, proof: &Proof, path: &mut Vec<PathStep>) {
+    fn collect_path(&self, proof: &Proof, path: &mut Vec<PathStep>) {
         for step in proof.steps.iter().filter(|step| !step.is_excluded()) {
             let verdicts = [step.tuple.as_ref().map(|it| it.verdict), step.proof.as_ref().map(|it| it.verdict)];
             if verdicts.into_iter().flatten().any(|verdict| verdict != Verdict::True) {
@@ -147,7 +147,7 @@ impl Decisions {
                 });
             }
             if let Some(proof) = &step.proof {
-                self.follow(proof, path);
+                self.collect_path(proof, path);
             }
         }
     }
@@ -167,13 +167,13 @@ impl Decisions {
     /// Whether the call may get a line.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.is_sampled || !self.chosen.is_empty() || self.denied.texts.size().count > 0
+        self.is_sampled || !self.recorded.is_empty() || self.denied.texts.size().count > 0
     }
 
     /// Whether the call must not be answered before its lines are written.
     #[must_use]
     pub fn is_required(&self) -> bool {
-        self.policy.checks_required && !self.chosen.is_empty()
+        self.policy.checks_required && !self.recorded.is_empty()
     }
 
     /// The lines, each made from that of the `call`. `admits_denial` says whether the rate allows one about denials.
@@ -181,12 +181,12 @@ impl Decisions {
         let has_denied = self.denied.texts.size().count > 0;
         // Denials matter more than the first items of a long call.
         let shows_all = !has_denied || self.all.answers.len() as u64 == self.count;
-        let listed = if self.is_sampled && (self.is_bulk || self.chosen.is_empty()) {
+        let listed = if self.is_sampled && (self.is_bulk || self.recorded.is_empty()) {
             Some(if shows_all { (Selection::Sample, &self.all) } else { (Selection::Denied, &self.denied) })
         } else {
             (has_denied && admits_denial()).then_some((Selection::Denied, &self.denied))
         };
-        if listed.is_none() && self.chosen.is_empty() {
+        if listed.is_none() && self.recorded.is_empty() {
             return Vec::new();
         }
         let call = call();
@@ -224,10 +224,10 @@ impl Decisions {
                 line(selected, what, AnswerSummary::Checks { decisions: answers.clone(), size, denied })
             }
         });
-        let own_lines = self.chosen.iter().map(|chosen| Line {
-            path: chosen.path.clone(),
-            path_incomplete: !chosen.is_path_whole,
-            ..check_line(Selection::Type, &chosen.question, &chosen.context, &chosen.answer)
+        let own_lines = self.recorded.iter().map(|recorded| Line {
+            path: recorded.path.clone(),
+            path_incomplete: !recorded.is_path_whole,
+            ..check_line(Selection::Type, &recorded.question, &recorded.context, &recorded.answer)
         });
         call_line.into_iter().chain(own_lines).collect()
     }

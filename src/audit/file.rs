@@ -67,7 +67,7 @@ impl FileSink {
 #[derive(Debug)]
 pub(crate) struct LineFile {
     path: PathBuf,
-    most_bytes: u64,
+    max_bytes: u64,
     keep: u32,
     file: File,
     /// Whether the file may end in an incomplete line.
@@ -85,20 +85,20 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 impl LineFile {
-    fn open(path: PathBuf, most_bytes: u64, keep: u32) -> io::Result<Self> {
+    fn open(path: PathBuf, max_bytes: u64, keep: u32) -> io::Result<Self> {
         let file = open(&path).map_err(|error| {
             let remedy = if error.kind() == io::ErrorKind::NotFound { "; create its folder" } else { "" };
             io::Error::new(error.kind(), format!("{}: {error}{remedy}", path.display()))
         })?;
         // A process that was killed while writing may have left an incomplete line.
         let torn = ends_within_a_line(&path);
-        Ok(Self { path, most_bytes, keep, file, torn })
+        Ok(Self { path, max_bytes, keep, file, torn })
     }
 
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         let before = self.file.metadata()?.len();
         let grown = before.saturating_add(lines.len() as u64);
-        if self.most_bytes > 0 && before > 0 && grown > self.most_bytes {
+        if self.max_bytes > 0 && before > 0 && grown > self.max_bytes {
             self.rotate()?;
             return self.write(lines, 0);
         }
@@ -174,8 +174,8 @@ fn ends_within_a_line(path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    fn file(path: &Path, most_bytes: u64, keep: u32) -> LineFile {
-        LineFile::open(path.to_owned(), most_bytes, keep).expect("the folder is writable")
+    fn file(path: &Path, max_bytes: u64, keep: u32) -> LineFile {
+        LineFile::open(path.to_owned(), max_bytes, keep).expect("the folder is writable")
     }
 
     fn text(path: &Path) -> String {

@@ -26,7 +26,7 @@ mod writer;
 
 pub use answer::{AnswerSummary, CheckAnswer};
 pub use collector::CollectorOptions;
-pub use decisions::{Decisions, PATH_ROOM};
+pub use decisions::{Decisions, PATH_LIMITS};
 pub use error::AuditWriteFailed;
 pub use file::AuditTarget;
 pub use line::{
@@ -34,7 +34,7 @@ pub use line::{
 };
 pub use log::{AuditLog, AuditOptions};
 pub use metrics::AuditMetrics;
-pub use policy::{AuditPolicy, NameSet};
+pub use policy::{AuditPolicy, NameSet, NotAName};
 pub use queue::QueueSlot;
 pub use request::{
     AdminRequest, ChangedRow, ChangedRows, ContextualRelationships, ExportScope, FilterSummary, GatewayRequest,

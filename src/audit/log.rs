@@ -143,31 +143,31 @@ impl AuditLog {
 
     /// Reserves a slot for the lines of an upcoming change, if there is one. After an error the change must not be made.
     pub async fn place(&self) -> Result<Option<QueueSlot>, AuditWriteFailed> {
-        if self.changes_wait() { self.first.place(self.required).await } else { Ok(None) }
+        if self.changes_wait() { self.first.reserve(self.required).await } else { Ok(None) }
     }
 
     /// Writes the lines of a change, and waits until the operating system has them. If lines are required, fails when
     /// that takes too long or is impossible; they may still be written later.
-    pub async fn write(&self, place: Option<QueueSlot>, lines: &[Line]) -> Result<(), AuditWriteFailed> {
+    pub async fn write(&self, slot: Option<QueueSlot>, lines: &[Line]) -> Result<(), AuditWriteFailed> {
         if !self.changes_wait() {
-            self.write_later(place, lines);
+            self.write_later(slot, lines);
             return Ok(());
         }
         let Some(lines) = self.encode(lines) else { return Ok(()) };
-        self.first.write(place, &lines, self.required).await
+        self.first.write(slot, &lines, self.required).await
     }
 
     /// Writes the lines of checks that are required, and waits for that. After an error they must not be answered.
     pub async fn write_checks(&self, lines: &[Line]) -> Result<(), AuditWriteFailed> {
-        let place = self.first.place(true).await?;
+        let slot = self.first.reserve(true).await?;
         let Some(lines) = self.encode(lines) else { return Ok(()) };
-        self.first.write(place, &lines, true).await
+        self.first.write(slot, &lines, true).await
     }
 
     /// Writes the lines of a call without waiting for anything.
-    pub fn write_later(&self, place: Option<QueueSlot>, lines: &[Line]) {
+    pub fn write_later(&self, slot: Option<QueueSlot>, lines: &[Line]) {
         if let Some(lines) = self.encode(lines) {
-            self.first.put(place, &lines, None);
+            self.first.put(slot, &lines, None);
         }
     }
 
@@ -245,8 +245,8 @@ mod tests {
         let path = folder.path().join("audit.log");
         let audit_log = audit_log(path.clone(), true);
         for number in 0..20 {
-            let place = audit_log.place().await.expect("it is written");
-            audit_log.write(place, &[line(Kind::Change, &number.to_string())]).await.expect("it is written");
+            let slot = audit_log.place().await.expect("it is written");
+            audit_log.write(slot, &[line(Kind::Change, &number.to_string())]).await.expect("it is written");
             assert_eq!(ids(&path).len(), number + 1);
         }
         audit_log.write_later(None, &[line(Kind::Read, "read")]);
@@ -259,11 +259,11 @@ mod tests {
     async fn what_cannot_be_written_stops_changes_only_where_lines_are_required() {
         for required in [false, true] {
             let audit_log = audit_log("/dev/full".into(), required);
-            let place = audit_log.place().await.expect("nothing is known yet");
-            let written = audit_log.write(place, &[line(Kind::Change, "first")]).await;
+            let slot = audit_log.place().await.expect("nothing is known yet");
+            let written = audit_log.write(slot, &[line(Kind::Change, "first")]).await;
             assert_eq!(written, if required { Err(AuditWriteFailed) } else { Ok(()) });
-            let place = audit_log.place().await;
-            assert_eq!(place.is_ok(), !required);
+            let slot = audit_log.place().await;
+            assert_eq!(slot.is_ok(), !required);
             // More lines than the queue has slots: nobody waits, and the lost lines are counted.
             let before = audit_log.metrics.file.lost.get();
             let begin = Instant::now();
@@ -272,9 +272,9 @@ mod tests {
             }
             assert!(audit_log.metrics.file.lost.get() - before >= QUEUE_CALLS_READS as u64);
             if !required {
-                let place = audit_log.place().await.expect("the other half is for changes");
-                assert!(place.is_some());
-                audit_log.write(place, &[line(Kind::Change, "second")]).await.expect("lines are not required");
+                let slot = audit_log.place().await.expect("the other half is for changes");
+                assert!(slot.is_some());
+                audit_log.write(slot, &[line(Kind::Change, "second")]).await.expect("lines are not required");
             }
             assert!(begin.elapsed() < WRITE_TIMEOUT);
             for _ in 0..QUEUE_CALLS {
@@ -293,10 +293,10 @@ mod tests {
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), true);
-        let place = audit_log.place().await.expect("nothing is wrong yet");
+        let slot = audit_log.place().await.expect("nothing is wrong yet");
         std::fs::rename(&home, &away).expect("writable");
         audit_log.reopen();
-        let written = audit_log.write(place, &[line(Kind::Change, "waits")]).await;
+        let written = audit_log.write(slot, &[line(Kind::Change, "waits")]).await;
         assert_eq!(written, Err(AuditWriteFailed));
         assert!(audit_log.place().await.is_err());
         std::fs::rename(&away, &home).expect("writable");

@@ -2,6 +2,11 @@
 
 use std::collections::BTreeSet;
 
+/// A text in a list of names that cannot be one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("has {0:?}, which is not a name; list plain names, or * for all")]
+pub struct NotAName(String);
+
 /// Some names, or all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NameSet(BTreeSet<String>);
@@ -10,11 +15,11 @@ impl NameSet {
     const ALL: &str = "*";
 
     /// The set of these names; `*` stands for all. Refuses a text that cannot be a name, since it would match nothing.
-    pub fn new(names: &[String]) -> Result<Self, String> {
+    pub fn new(names: &[String]) -> Result<Self, NotAName> {
         let names = names.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
         let is_odd = |c: char| c.is_whitespace() || [':', '#', '@', '*', ','].contains(&c);
         match names.clone().find(|name| *name != Self::ALL && name.contains(is_odd)) {
-            Some(odd) => Err(format!("has {odd:?}, which is not a name; list plain names, or * for all")),
+            Some(odd) => Err(NotAName(odd.to_owned())),
             None => Ok(Self(names.map(str::to_owned).collect())),
         }
     }
@@ -70,7 +75,7 @@ mod tests {
         assert_eq!(["payment", "acme/order", "pay"].map(|name| some.contains(name)), [true, true, false]);
         assert!(set(&["*"]).expect("all").contains("anything") && set(&[""]).expect("none").is_empty());
         for odd in ["payment#approve", "payment:5", "pay*", "a,b"] {
-            assert!(set(&[odd]).expect_err(odd).contains(odd));
+            assert!(set(&[odd]).expect_err(odd).to_string().contains(odd));
         }
     }
 }

@@ -67,24 +67,24 @@ impl Queue {
     }
 
     /// Reserves a slot; `None` if the queue has none. Fails instead if the line is `required`.
-    pub(crate) async fn place(&self, required: bool) -> Result<Option<QueueSlot>, AuditWriteFailed> {
+    pub(crate) async fn reserve(&self, required: bool) -> Result<Option<QueueSlot>, AuditWriteFailed> {
         let is_failing = self.is_failing();
         if required && is_failing {
             return Err(AuditWriteFailed);
         }
-        let place = match self.entries.clone().try_reserve_owned() {
+        let slot = match self.entries.clone().try_reserve_owned() {
             _ if self.status.waiting_bytes.load(Ordering::Acquire) >= QUEUE_BYTES => None,
-            Ok(place) => Some(place),
+            Ok(slot) => Some(slot),
             // While the writer is failing, waiting would only make things worse.
             Err(_) if is_failing => None,
             Err(_) => timeout(WRITE_TIMEOUT, self.entries.clone().reserve_owned()).await.ok().and_then(Result::ok),
         };
-        match place {
+        match slot {
             None if required => {
                 self.status.set_failing(true, "the queue is full");
                 Err(AuditWriteFailed)
             }
-            place => Ok(place.map(QueueSlot)),
+            slot => Ok(slot.map(QueueSlot)),
         }
     }
 
@@ -92,13 +92,13 @@ impl Queue {
     /// impossible; they may still be written later.
     pub(crate) async fn write(
         &self,
-        place: Option<QueueSlot>,
+        slot: Option<QueueSlot>,
         lines: &CallLines,
         required: bool,
     ) -> Result<(), AuditWriteFailed> {
         let unwritten = if required { Err(AuditWriteFailed) } else { Ok(()) };
         let (waiter, written) = oneshot::channel();
-        if !self.put(place, lines, Some(waiter)) || (!required && self.is_failing()) {
+        if !self.put(slot, lines, Some(waiter)) || (!required && self.is_failing()) {
             return unwritten;
         }
         match timeout(WRITE_TIMEOUT, written).await {
@@ -114,16 +114,16 @@ impl Queue {
     /// Queues lines without waiting, or counts them as lost. Returns whether they are queued.
     pub(crate) fn put(
         &self,
-        place: Option<QueueSlot>,
+        slot: Option<QueueSlot>,
         lines: &CallLines,
         waiter: Option<oneshot::Sender<bool>>,
     ) -> bool {
         let waiting = self.status.waiting_bytes.fetch_add(lines.bytes.len(), Ordering::AcqRel);
         let is_half_full = waiting >= QUEUE_BYTES / 2 || self.entries.capacity() <= QUEUE_CALLS - QUEUE_CALLS_READS;
         let entry = Entry::Lines(Arc::clone(&lines.bytes), waiter);
-        let sent = match place {
-            Some(QueueSlot(place)) => {
-                place.send(entry);
+        let sent = match slot {
+            Some(QueueSlot(slot)) => {
+                slot.send(entry);
                 true
             }
             None if waiting >= QUEUE_BYTES || (lines.kind != Kind::Change && is_half_full) => false,
@@ -131,7 +131,7 @@ impl Queue {
         };
         if !sent {
             self.status.waiting_bytes.fetch_sub(lines.bytes.len(), Ordering::AcqRel);
-            self.status.lose(lines.count, "they arrive faster than they can be written");
+            self.status.count_lost(lines.count, "they arrive faster than they can be written");
         }
         sent
     }
@@ -153,7 +153,7 @@ impl Queue {
             written.await.ok()
         };
         if timeout(WRITE_TIMEOUT, flushed).await != Ok(Some(true)) {
-            self.status.abandon();
+            self.status.log_unfinished();
         }
     }
 }

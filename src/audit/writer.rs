@@ -105,7 +105,7 @@ impl WriterStatus {
     }
 
     /// Counts lost lines.
-    pub(crate) fn lose(&self, lines: u64, why: &str) {
+    pub(crate) fn count_lost(&self, lines: u64, why: &str) {
         self.lost.fetch_add(lines, Ordering::AcqRel);
         let lines = self.metrics.lost.inc_by(lines) + lines;
         let mut reported_at = self.reported_at.lock();
@@ -116,7 +116,7 @@ impl WriterStatus {
     }
 
     /// Logs that the process ends before the writer has.
-    pub(crate) fn abandon(&self) {
+    pub(crate) fn log_unfinished(&self) {
         let output = self.output;
         let bytes = self.waiting_bytes.load(Ordering::Acquire);
         let lost_before = self.lost.load(Ordering::Acquire);
@@ -176,7 +176,7 @@ impl Writer {
             match self.attempt(part).await {
                 Ok(()) => {}
                 Err(WriteError::Rejected { lines, why }) => {
-                    self.status.lose(lines, &format!("the collector rejected them: {why}"));
+                    self.status.count_lost(lines, &format!("the collector rejected them: {why}"));
                     is_written = false;
                 }
                 Err(WriteError::Failed(_)) => {
@@ -186,7 +186,8 @@ impl Writer {
                 }
             }
             self.status.waiting_bytes.fetch_sub(part.len(), Ordering::AcqRel);
-            (lines, is_due) = (rest, !rest.is_empty());
+            lines = rest;
+            is_due = !rest.is_empty();
         }
         is_written
     }
@@ -232,6 +233,6 @@ fn notify(waiting: &mut Vec<oneshot::Sender<bool>>, is_written: bool) {
 
 /// The length of the first lines that fit into one write.
 fn whole_lines(lines: &[u8]) -> usize {
-    let last = lines.get(..MAX_BYTES_PER_WRITE).and_then(|most| most.iter().rposition(|byte| *byte == b'\n'));
+    let last = lines.get(..MAX_BYTES_PER_WRITE).and_then(|window| window.iter().rposition(|byte| *byte == b'\n'));
     last.map_or(lines.len(), |last| last + 1)
 }

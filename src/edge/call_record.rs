@@ -58,16 +58,16 @@ impl CallRecord {
     pub(crate) fn new(headers: &HeaderMap, is_gateway: bool) -> Self {
         let actor = headers.get(ACTOR).filter(|_| !is_gateway).cloned();
         let mut record = Self { is_gateway, actor, ..Self::default() };
-        record.take_request_id(headers);
+        record.adopt_request_id(headers);
         record
     }
 
     /// Runs `call`, and returns its answer with what was noted meanwhile.
-    pub(crate) fn keep<F: Future>(self, call: F) -> impl Future<Output = (F::Output, Self)> {
+    pub(crate) fn scope<F: Future>(self, call: F) -> impl Future<Output = (F::Output, Self)> {
         RECORD.scope(RefCell::new(self), call.map(|answer| (answer, RECORD.with(RefCell::take))))
     }
 
-    fn take_request_id(&mut self, headers: &HeaderMap) {
+    fn adopt_request_id(&mut self, headers: &HeaderMap) {
         if let Some(id) = headers.get(REQUEST_ID).filter(|id| is_request_id(id)) {
             self.request_id = Some(id.clone());
         }
@@ -132,7 +132,7 @@ pub(crate) fn note_forwarded<'a>(
 pub(crate) fn note_gateway_question(item: &CheckItem, headers: &HeaderMap) {
     note(|record| {
         if record.is_gateway {
-            record.take_request_id(headers);
+            record.adopt_request_id(headers);
             record.question = Some(item.clone());
         }
     });
@@ -142,7 +142,7 @@ fn consistency(freshness: &Freshness) -> Option<&'static str> {
     match freshness {
         Freshness::Fast => Some("minimize"),
         Freshness::AtLeast(_) => Some("fresh"),
-        Freshness::OfNode => None,
+        Freshness::NodeOnly => None,
     }
 }
 
@@ -236,7 +236,7 @@ impl Shared {
                 }
                 None => RequestSummary::Gateway(gateway),
             };
-            record.take_request_id(original.headers);
+            record.adopt_request_id(original.headers);
             record.what = Some(Box::new(what));
             record.is_shadow = is_shadow;
         });

@@ -23,13 +23,13 @@ pub(crate) fn now() -> Duration {
     use std::sync::LazyLock;
     use std::time::Instant;
     static BEGIN: LazyLock<(Instant, SystemTime)> = LazyLock::new(|| (Instant::now(), SystemTime::now()));
-    let (instant, of_day) = *BEGIN;
-    let by_day = if SafetyRule::SleepCounts.holds() { of_day.elapsed().unwrap_or_default() } else { Duration::ZERO };
+    let (instant, wall_time) = *BEGIN;
+    let by_day = if SafetyRule::SleepCounts.holds() { wall_time.elapsed().unwrap_or_default() } else { Duration::ZERO };
     instant.elapsed().max(by_day)
 }
 
 /// The time of day.
-pub(crate) fn of_day() -> TimestampMs {
+pub(crate) fn wall_time() -> TimestampMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     TimestampMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -46,7 +46,7 @@ impl std::fmt::Debug for ClusterEndpoints {
 
 impl ClusterEndpoints {
     /// A request with the key and the store.
-    pub(crate) fn stamp<T>(&self, message: T) -> Request<T> {
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         if let Some(authorization) = &self.authorization {
@@ -61,32 +61,32 @@ impl ClusterEndpoints {
 
 /// Makes single calls. Connections are opened when they are needed, and kept.
 pub(crate) struct ClusterClient {
-    pub(crate) ways: ClusterEndpoints,
+    pub(crate) endpoints: ClusterEndpoints,
     channels: Vec<Channel>,
     /// The last node that responded.
     preferred: AtomicUsize,
 }
 
 impl ClusterClient {
-    pub(crate) fn new(ways: ClusterEndpoints) -> Self {
-        let channels = ways.nodes.iter().map(Endpoint::connect_lazy).collect();
-        Self { ways, channels, preferred: AtomicUsize::new(0) }
+    pub(crate) fn new(endpoints: ClusterEndpoints) -> Self {
+        let channels = endpoints.nodes.iter().map(Endpoint::connect_lazy).collect();
+        Self { endpoints, channels, preferred: AtomicUsize::new(0) }
     }
 
-    /// Calls the nodes in turn until one responds, all within `patience`. Only for calls that change nothing: a node that
+    /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing: a node that
     /// is silent altogether is left for the next one.
     pub(crate) async fn read<T: Clone, A>(
         &self,
         message: T,
-        patience: Duration,
+        time_limit: Duration,
         call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
     ) -> Result<A, Status> {
-        let until = Instant::now() + patience;
+        let until = Instant::now() + time_limit;
         let first = self.preferred.load(Ordering::Relaxed);
         let mut last = Status::unavailable("no node is named");
         for offset in 0..self.channels.len() {
             let at = (first + offset) % self.channels.len();
-            let mut request = self.ways.stamp(message.clone());
+            let mut request = self.endpoints.request(message.clone());
             request.set_timeout(until.saturating_duration_since(Instant::now()));
             let answer = async {
                 tokio::select! {
@@ -174,8 +174,8 @@ mod tests {
     async fn a_frozen_node_is_left_for_one_that_answers() {
         let node = Node::start().await;
         let (_listener, endpoint) = frozen().await;
-        let nodes = vec![endpoint, node.ways.nodes[0].clone()];
-        let client = ClusterClient::new(ClusterEndpoints { nodes, ..node.ways.clone() });
+        let nodes = vec![endpoint, node.endpoints.nodes[0].clone()];
+        let client = ClusterClient::new(ClusterEndpoints { nodes, ..node.endpoints.clone() });
         let begun = Instant::now();
         assert_eq!([client.healthy(0).await, client.healthy(1).await], [1, 1]);
         assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());

@@ -33,10 +33,10 @@ const UNFINISHED: &str = "scope.unfinished";
 const INSTANCE: &str = "instance";
 const AGE: &str = "age";
 const OWNER_ONLY: u32 = 0o600;
-const HEAD: &str = "quorate edge 1";
+const FORMAT: &str = "quorate edge 1";
 const HASH_BYTES: usize = 32;
 /// The number of relationships in a message.
-const PAGE: usize = 500;
+const PAGE_RELATIONSHIPS: usize = 500;
 
 /// The folder of a running edge, locked by this process.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub(crate) struct CopyAge {
 impl DiskCopy {
     /// Locks the folder, and creates it if it is missing. An edge that `serves` others is never a predecessor: its
     /// followers may still have leases that it granted.
-    pub(crate) fn take(path: &Path, instance: u64, serves: bool) -> io::Result<Self> {
+    pub(crate) fn lock(path: &Path, instance: u64, serves: bool) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(OWNER_ONLY);
@@ -94,19 +94,19 @@ impl DiskCopy {
         if reader.record()? != head.text().into_bytes() {
             return Ok(None);
         }
-        let mut feed = StateBuilder::default();
+        let mut builder = StateBuilder::default();
         loop {
             let record = reader.record()?;
             if record.is_empty() {
                 break;
             }
             let message = FollowResponse::decode(record.as_slice()).map_err(damaged)?.message;
-            take(&mut feed, message.ok_or_else(|| damaged("an empty message"))?)?;
+            apply(&mut builder, message.ok_or_else(|| damaged("an empty message"))?)?;
         }
         let found = reader.hash.finalize();
         let mut hash = [0; HASH_BYTES];
         reader.inner.read_exact(&mut hash)?;
-        if found == hash { Ok(Some(feed)) } else { Err(damaged("its hash is another one")) }
+        if found == hash { Ok(Some(builder)) } else { Err(damaged("its hash is another one")) }
     }
 
     /// Removes the copy.
@@ -118,7 +118,7 @@ impl DiskCopy {
     }
 
     /// The age of the copy; `None` if it is unknown.
-    pub(crate) fn date(&self) -> Option<CopyAge> {
+    pub(crate) fn read_age(&self) -> Option<CopyAge> {
         let text = fs::read_to_string(self.path.join(AGE)).ok()?;
         let mut numbers = text.split_whitespace().map(str::parse::<u64>);
         let mut next = || numbers.next()?.ok();
@@ -131,10 +131,10 @@ impl DiskCopy {
     }
 
     /// Stores the age of the copy; `None` if the copy must not answer.
-    pub(crate) fn put_date(&self, dated: Option<CopyAge>) -> io::Result<()> {
+    pub(crate) fn write_age(&self, copy_age: Option<CopyAge>) -> io::Result<()> {
         let place = self.path.join(AGE);
         let unfinished = self.path.join(UNFINISHED);
-        let Some(CopyAge { lineage, index, as_of, max_staleness }) = dated else {
+        let Some(CopyAge { lineage, index, as_of, max_staleness }) = copy_age else {
             return match fs::remove_file(place) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
@@ -165,7 +165,7 @@ impl DiskCopy {
         state.all(&mut |row| {
             page.relationships.push(from_tuple(&row.tuple));
             page.written_at.push(row.written_at.index());
-            if page.relationships.len() == PAGE {
+            if page.relationships.len() == PAGE_RELATIONSHIPS {
                 written = writer.message(Message::Relationships(std::mem::take(&mut page)));
             }
             if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -207,7 +207,7 @@ impl<'a> CopyHeader<'a> {
 
     fn text(&self) -> String {
         let questions: Vec<String> = self.questions.iter().map(ToString::to_string).collect();
-        format!("{HEAD}\n{}\n{}", self.store, questions.join(" "))
+        format!("{FORMAT}\n{}\n{}", self.store, questions.join(" "))
     }
 }
 
@@ -215,15 +215,15 @@ fn damaged(problem: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the copy is damaged: {problem}"))
 }
 
-fn take(feed: &mut StateBuilder, message: Message) -> io::Result<()> {
+fn apply(builder: &mut StateBuilder, message: Message) -> io::Result<()> {
     let taken = match message {
-        Message::Following(following) => feed.following(&following),
-        Message::Schema(schema) => feed.schema(schema),
-        Message::Relationships(page) => feed.relationships(page),
-        Message::Loaded(loaded) => feed.loaded(&loaded),
-        Message::Modes(modes) => feed.modes(modes),
-        Message::Floors(floors) => feed.floors(floors),
-        Message::Suspensions(suspensions) => feed.suspensions(&suspensions),
+        Message::Following(following) => builder.following(&following),
+        Message::Schema(schema) => builder.schema(schema),
+        Message::Relationships(page) => builder.relationships(page),
+        Message::Loaded(loaded) => builder.loaded(&loaded),
+        Message::Modes(modes) => builder.modes(modes),
+        Message::Floors(floors) => builder.floors(floors),
+        Message::Suspensions(suspensions) => builder.suspensions(&suspensions),
         Message::Changes(_)
         | Message::Progress(_)
         | Message::Registered(_)
@@ -268,26 +268,28 @@ impl<W: Write> Hashed<W> {
 }
 
 /// The pause between two copies, if anything changed.
-const PAUSE: Duration = Duration::from_secs(300);
+const COPY_INTERVAL: Duration = Duration::from_secs(300);
 /// The shortest pause, if the copy must be recent.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+const MIN_COPY_INTERVAL: Duration = Duration::from_secs(5);
 /// Writing copies may take at most one part in this many of the time.
-const PART: u32 = 10;
+const MAX_TIME_SHARE_DIVISOR: u32 = 10;
 /// The delay of the first copy: a starting process has other things to do.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
+const FIRST_COPY_DELAY: Duration = Duration::from_secs(10);
 
 /// The content of an earlier process's copy; empty if there is none.
 pub(crate) async fn read(shared: &Arc<Shared>, folder: Arc<DiskCopy>) -> StateBuilder {
     let read = tokio::task::spawn_blocking({
         let shared = Arc::clone(shared);
-        move || folder.read(&CopyHeader::from_settings(&shared.settings)).map(|feed| Some((feed?, folder.date())))
+        move || {
+            folder.read(&CopyHeader::from_settings(&shared.settings)).map(|builder| Some((builder?, folder.read_age())))
+        }
     });
     match read.await {
-        Ok(Ok(Some((feed, dated)))) => {
-            if let Some(dated) = dated {
-                restore(shared, &feed, dated);
+        Ok(Ok(Some((builder, copy_age)))) => {
+            if let Some(copy_age) = copy_age {
+                restore(shared, &builder, copy_age);
             }
-            return feed;
+            return builder;
         }
         Ok(Ok(None)) => {}
         Ok(Err(error)) => {
@@ -301,23 +303,23 @@ pub(crate) async fn read(shared: &Arc<Shared>, folder: Arc<DiskCopy>) -> StateBu
 }
 
 /// Lets the edge answer from a copy that is recent enough, if no write waits for this edge.
-fn restore(shared: &Shared, feed: &StateBuilder, dated: CopyAge) {
-    let held = feed.held().map(|(lineage, at)| (lineage, at.index()));
-    if shared.settings.max_staleness.is_none() || held != Some((dated.lineage, dated.index)) {
+fn restore(shared: &Shared, builder: &StateBuilder, copy_age: CopyAge) {
+    let held = builder.held().map(|(lineage, at)| (lineage, at.index()));
+    if shared.settings.max_staleness.is_none() || held != Some((copy_age.lineage, copy_age.index)) {
         return;
     }
-    let Ok(age) = dated.as_of.elapsed() else {
+    let Ok(age) = copy_age.as_of.elapsed() else {
         tracing::warn!("the copy on disk is from the future, so its age is unknown; it is only used to load faster");
         return;
     };
-    shared.agree(Some(dated.max_staleness));
-    shared.age.learn(FreshnessBound::new(dated.index, clock::now(), age), dated.index);
+    shared.set_agreed_staleness(Some(copy_age.max_staleness));
+    shared.staleness.learn(FreshnessBound::new(copy_age.index, clock::now(), age), copy_age.index);
 }
 
 /// Writes a copy from time to time, and one at the end.
-pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
+pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
     let Some(folder) = folder else { return };
-    let mut pause = FIRST_PAUSE;
+    let mut pause = FIRST_COPY_DELAY;
     let mut copied = None;
     loop {
         let is_over = tokio::select! {
@@ -332,12 +334,12 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
             }
         }
         // Read before the state: the age of a state is also an upper bound for later ones.
-        let fresh = shared.age.latest();
+        let fresh = shared.staleness.latest();
         if let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) {
             let lineage = state.zookie.lineage;
             let index = state.revision().index();
             let now = clock::now();
-            let dated = shared.agreed().zip(fresh).map(|(max_staleness, fresh)| {
+            let copy_age = shared.agreed_staleness().zip(fresh).map(|(max_staleness, fresh)| {
                 let as_of = fresh.time(now);
                 CopyAge { lineage, index, as_of, max_staleness }
             });
@@ -345,17 +347,20 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
             let shared = Arc::clone(&shared);
             let folder = Arc::clone(&folder);
             let begun = Instant::now();
-            let every = shared.settings.max_staleness.map_or(PAUSE, |age| PAUSE.min(age / 4).max(SHORTEST_PAUSE));
+            let every = shared
+                .settings
+                .max_staleness
+                .map_or(COPY_INTERVAL, |age| COPY_INTERVAL.min(age / 4).max(MIN_COPY_INTERVAL));
             let written = tokio::task::spawn_blocking(move || {
                 if is_new {
                     folder.write(&CopyHeader::from_settings(&shared.settings), &state)?;
                 }
-                folder.put_date(dated)
+                folder.write_age(copy_age)
             });
             if let Ok(Err(error)) = written.await {
                 tracing::warn!(%error, "no copy could be written to the disk; the next start loads everything from a node");
             }
-            pause = every.max(begun.elapsed() * PART);
+            pause = every.max(begun.elapsed() * MAX_TIME_SHARE_DIVISOR);
         }
         if is_over {
             return;

@@ -20,9 +20,9 @@ use crate::shared::{SampledAnswer, Shared};
 use crate::state::State;
 
 /// The time limit for one answer of the cluster.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for the cluster to hash everything that the edge holds.
-const PATIENCE_FOR_ALL: Duration = Duration::from_secs(120);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Compares until the edge stops.
 pub(crate) async fn run(shared: Arc<Shared>, mut samples: mpsc::Receiver<SampledAnswer>) {
@@ -38,16 +38,16 @@ async fn compare(shared: &Arc<Shared>, samples: &mut mpsc::Receiver<SampledAnswe
     let mut all = Box::pin(tokio::time::sleep(if every.is_zero() { far } else { every }));
     loop {
         tokio::select! {
-            Some(sample) = samples.recv() => one(shared, sample).await,
+            Some(sample) = samples.recv() => compare_answer(shared, sample).await,
             () = &mut all => {
-                everything(shared).await;
+                compare_digest(shared).await;
                 all.as_mut().reset(tokio::time::Instant::now() + every);
             }
         }
     }
 }
 
-async fn one(shared: &Arc<Shared>, SampledAnswer { item, decision, state }: SampledAnswer) {
+async fn compare_answer(shared: &Arc<Shared>, SampledAnswer { item, decision, state }: SampledAnswer) {
     let request = CheckPermissionRequest {
         consistency: Some(Consistency {
             requirement: Some(Requirement::AtExactSnapshot(ZedToken { token: state.zookie.encode() })),
@@ -58,32 +58,35 @@ async fn one(shared: &Arc<Shared>, SampledAnswer { item, decision, state }: Samp
         context: (!item.context.is_empty()).then(|| from_context(&item.context)),
         with_tracing: false,
     };
-    let ask = shared.cluster.read(request, PATIENCE, |channel, request| {
+    let ask = shared.cluster.read(request, CHECK_TIMEOUT, |channel, request| {
         async move { PermissionsServiceClient::new(channel).check_permission(request).await }.boxed()
     });
     // The cluster may not have this state any more, or no node may respond: neither says anything about this edge.
     let Ok(answer) = ask.await else { return };
     shared.metrics.compared.inc();
     let theirs = answer.permissionship();
-    if from_decision(&decision) == theirs || again(&state, &item) == Some(theirs) {
+    if from_decision(&decision) == theirs || current_answer(&state, &item) == Some(theirs) {
         return;
     }
     let CheckItem { resource, permission, subject, .. } = &item;
     let ours = from_decision(&decision).as_str_name();
     let theirs = theirs.as_str_name();
-    shared.differs(&format!("{resource}#{permission}@{subject} at index {}: {ours}, not {theirs}", state.revision()));
+    shared.handle_divergence(&format!(
+        "{resource}#{permission}@{subject} at index {}: {ours}, not {theirs}",
+        state.revision()
+    ));
 }
 
 /// The answer as of now: relationships that it depends on may have expired since.
-fn again(state: &State, item: &CheckItem) -> Option<Permissionship> {
+fn current_answer(state: &State, item: &CheckItem) -> Option<Permissionship> {
     state.check(item, &Budget::default()).ok().map(|decision| from_decision(&decision))
 }
 
-async fn everything(shared: &Arc<Shared>) {
+async fn compare_digest(shared: &Arc<Shared>) {
     let Some(state) = shared.state.load_full() else { return };
     let index = state.revision().index();
     let questions = from_questions(&shared.settings.questions);
-    let ask = shared.cluster.read(DigestScopeRequest { questions, index }, PATIENCE_FOR_ALL, |channel, request| {
+    let ask = shared.cluster.read(DigestScopeRequest { questions, index }, DIGEST_TIMEOUT, |channel, request| {
         async move { EdgeServiceClient::new(channel).digest_scope(request).await }.boxed()
     });
     let own = tokio::task::spawn_blocking(move || {
@@ -100,6 +103,8 @@ async fn everything(shared: &Arc<Shared>) {
     if own != theirs {
         let own = own.relationships();
         let theirs = theirs.relationships();
-        shared.differs(&format!("what it holds at index {index}: {own} relationships, where the cluster has {theirs}"));
+        shared.handle_divergence(&format!(
+            "what it holds at index {index}: {own} relationships, where the cluster has {theirs}"
+        ));
     }
 }

@@ -20,9 +20,9 @@ use crate::upstream::Upstream;
 use crate::{disk_copy, divergence};
 
 /// The most answers that wait for comparison. Others are not compared.
-const SAMPLES: usize = 16;
+const MAX_QUEUED_SAMPLES: usize = 16;
 /// The time limit for the last message and the last copy.
-const LAST_TASKS: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decides beside an application. Clones are the same edge, which ends when the last of them is dropped.
 #[derive(Clone)]
@@ -52,21 +52,21 @@ impl Edge {
             Error::new(ErrorCode::WrongState, format!("the folder {} cannot be used: {error}", folder.display()))
         };
         let serves = settings.serves_edges;
-        let take = |path: &PathBuf| DiskCopy::take(path, instance, serves).map_err(|error| unusable(error, path));
-        let folder = settings.folder.as_ref().map(take).transpose()?.map(Arc::new);
-        let (samples, to_compare) = mpsc::channel(SAMPLES);
+        let lock = |path: &PathBuf| DiskCopy::lock(path, instance, serves).map_err(|error| unusable(error, path));
+        let folder = settings.folder.as_ref().map(lock).transpose()?.map(Arc::new);
+        let (samples, to_compare) = mpsc::channel(MAX_QUEUED_SAMPLES);
         let shared = Arc::new(Shared::new(settings, instance, samples));
         let predecessor = folder.as_ref().and_then(|folder| folder.predecessor);
-        shared.tasks.spawn(disk_copy::keep(Arc::clone(&shared), folder.clone()));
+        shared.tasks.spawn(disk_copy::write_periodically(Arc::clone(&shared), folder.clone()));
         shared.tasks.spawn(divergence::run(Arc::clone(&shared), to_compare));
         shared.tasks.spawn({
             let shared = Arc::clone(&shared);
             async move {
-                let feed = match folder {
+                let builder = match folder {
                     Some(folder) => disk_copy::read(&shared, folder).await,
                     None => StateBuilder::default(),
                 };
-                Upstream::new(shared, feed, predecessor).run().await;
+                Upstream::new(shared, builder, predecessor).run().await;
             }
         });
         let ends = Arc::new(StopOnDrop(shared.stop.clone()));
@@ -97,11 +97,11 @@ impl Edge {
     /// Waits until the cluster refuses the edge for a reason other than `known`, and returns it. The edge keeps trying,
     /// but only somebody else can correct the cause.
     pub async fn refused(&self, known: Option<&NotReady>) -> NotReady {
-        let mut trouble = self.shared.trouble.subscribe();
-        let is_new = |trouble: &Option<NotReady>| {
-            trouble.as_ref().is_some_and(|it| it.kind == NotReadyReason::Refused && Some(it) != known)
+        let mut last_failure = self.shared.last_failure.subscribe();
+        let is_new = |last_failure: &Option<NotReady>| {
+            last_failure.as_ref().is_some_and(|it| it.kind == NotReadyReason::Refused && Some(it) != known)
         };
-        let refused = trouble.wait_for(is_new).await.map(|found| found.clone());
+        let refused = last_failure.wait_for(is_new).await.map(|found| found.clone());
         // The sender lives as long as this edge.
         refused.ok().flatten().expect("it was found just now")
     }
@@ -114,14 +114,14 @@ impl Edge {
 
     /// Answers from memory on the calling thread, and never waits.
     pub fn check(&self, item: &CheckItem) -> Result<Answer, NoAnswer> {
-        self.shared.check_at_once(item)
+        self.shared.check_inline(item)
     }
 
     /// Stops the edge: notifies the cluster, so that no write waits for it, and writes a last copy.
     pub async fn stop(self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();
-        if tokio::time::timeout(LAST_TASKS, self.shared.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.shared.tasks.wait()).await.is_err() {
             tracing::warn!("the edge stops before its last copy was written");
         }
     }

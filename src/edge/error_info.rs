@@ -18,11 +18,11 @@ pub(crate) struct ErrorInfo {
 impl ErrorInfo {
     /// The details of a failed call; empty if it has none.
     pub(crate) fn from_status(refusal: &Status) -> Self {
-        rpc::Status::decode(refusal.details()).map(|status| Self::of_item(&status)).unwrap_or_default()
+        rpc::Status::decode(refusal.details()).map(|status| Self::from_item(&status)).unwrap_or_default()
     }
 
     /// The details of one item inside a response.
-    pub(crate) fn of_item(refusal: &rpc::Status) -> Self {
+    pub(crate) fn from_item(refusal: &rpc::Status) -> Self {
         let info = refusal.details.iter().find(|detail| detail.type_url.ends_with("/google.rpc.ErrorInfo"));
         info.and_then(|info| Self::decode(info.value.as_slice()).ok()).unwrap_or_default()
     }

@@ -18,7 +18,7 @@ use crate::shared::Shared;
 
 /// The time limit for the nodes. An awaited write may wait for an answer that is on its way, and must not wait longer
 /// than for an edge that has died.
-const PATIENCE: Duration = Duration::from_secs(3);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why neither this edge nor a node has an answer.
 #[derive(Debug)]
@@ -40,12 +40,12 @@ impl From<ForwardError> for Status {
 
 /// The consistency required of a node that answers in place of this edge. Writes do not wait for an edge if they change
 /// only what it does not hold, so the node must use the latest state. Requests for one exact state keep that.
-pub(crate) fn afresh(asked: Option<Consistency>) -> Option<Consistency> {
-    match Freshness::of(asked.as_ref()) {
+pub(crate) fn forwarded_consistency(asked: Option<Consistency>) -> Option<Consistency> {
+    match Freshness::from_consistency(asked.as_ref()) {
         Freshness::Fast | Freshness::AtLeast(_) if SafetyRule::AskAfresh.holds() => {
             Some(Consistency { requirement: Some(Requirement::FullyConsistent(true)) })
         }
-        Freshness::Fast | Freshness::AtLeast(_) | Freshness::OfNode => asked,
+        Freshness::Fast | Freshness::AtLeast(_) | Freshness::NodeOnly => asked,
     }
 }
 
@@ -77,7 +77,7 @@ impl Shared {
             note_forwarding(&mut request);
             call(channel, request)
         };
-        let answer = self.cluster.read(message, PATIENCE, call).await.map_err(ForwardError::There)?;
+        let answer = self.cluster.read(message, FORWARD_TIMEOUT, call).await.map_err(ForwardError::There)?;
         if self.may_answer(&point, ticket.as_ref()) { Ok(answer) } else { Err(refuse(NoAnswer::Unavailable)) }
     }
 

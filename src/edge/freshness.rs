@@ -11,11 +11,11 @@ pub(crate) enum Freshness {
     /// At least the state of this zookie, which may be of another cluster.
     AtLeast(String),
     /// A state that only a node can provide.
-    OfNode,
+    NodeOnly,
 }
 
 impl Freshness {
-    pub(crate) fn of(consistency: Option<&Consistency>) -> Self {
+    pub(crate) fn from_consistency(consistency: Option<&Consistency>) -> Self {
         match consistency.map(|consistency| &consistency.requirement) {
             None | Some(Some(Requirement::MinimizeLatency(true))) => Self::Fast,
             Some(Some(Requirement::AtLeastAsFresh(token))) => Self::AtLeast(token.token.clone()),
@@ -27,7 +27,7 @@ impl Freshness {
                     | Requirement::FullyConsistent(_)
                     | Requirement::AtExactSnapshot(_),
                 ),
-            ) => Self::OfNode,
+            ) => Self::NodeOnly,
         }
     }
 }

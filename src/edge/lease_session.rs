@@ -13,9 +13,9 @@ use crate::shared::Shared;
 /// How often the edge checks whether checks on an older state have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The same if only followers are still behind: they report when they have caught up, or their leases end.
-const POLL_INTERVAL_BELOW: Duration = Duration::from_millis(25);
+const DOWNSTREAM_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The time for sending the last message.
-const FAREWELL: Duration = Duration::from_millis(200);
+const LEAVE_DELAY: Duration = Duration::from_millis(200);
 
 /// The edge's side of one stream.
 pub(crate) struct LeaseSession {
@@ -79,9 +79,9 @@ impl LeaseSession {
     }
 
     /// The pause before the confirmed index is checked again.
-    pub(crate) fn glance(&self, shared: &Shared) -> Duration {
+    pub(crate) fn poll_interval(&self, shared: &Shared) -> Duration {
         let point = shared.point.load();
-        if point.confirmed() < point.newest() { POLL_INTERVAL } else { POLL_INTERVAL_BELOW }
+        if point.confirmed() < point.newest() { POLL_INTERVAL } else { DOWNSTREAM_POLL_INTERVAL }
     }
 
     /// Confirms the index that all answers have reached, if the node waits for it and it is new.
@@ -103,10 +103,11 @@ impl LeaseSession {
     pub(crate) async fn leave(&self, shared: &Shared) {
         shared.point.load().fenced();
         // Followers use their leases until these end, and the next process may use the copy on the disk.
-        let goes_on = !shared.below.is_alone() || (shared.agreed().is_some() && shared.settings.folder.is_some());
+        let goes_on = !shared.downstream.has_no_leaseholder()
+            || (shared.agreed_staleness().is_some() && shared.settings.folder.is_some());
         if self.is_registered && !goes_on {
             self.send(Request::Leave(LeavePoints {}));
-            tokio::time::sleep(FAREWELL).await;
+            tokio::time::sleep(LEAVE_DELAY).await;
         }
     }
 }

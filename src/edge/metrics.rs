@@ -120,7 +120,7 @@ impl Metrics {
     }
 
     /// Sets the reason that keeps the edge from answering, if there is one.
-    pub(crate) fn obstructed_by(&self, kind: Option<NotReadyReason>) {
+    pub(crate) fn set_not_ready(&self, kind: Option<NotReadyReason>) {
         for known in NotReadyReason::ALL {
             let labels = ReasonLabels { reason: known.name() };
             self.not_ready.get_or_create(&labels).set(i64::from(kind == Some(known)));
@@ -128,7 +128,7 @@ impl Metrics {
     }
 
     /// Sets the number of warnings about the rules.
-    pub(crate) fn warned_of(&self, warnings: &[RuleWarning]) {
+    pub(crate) fn set_rule_warnings(&self, warnings: &[RuleWarning]) {
         for kind in RuleWarningKind::ALL {
             let found = warnings.iter().filter(|warning| warning.kind == kind).count();
             self.rule_warnings
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn alerts_dashboard_and_documentation_speak_of_metrics_that_exist() {
         let metrics = Metrics::new(&AuditMetrics::default());
-        metrics.obstructed_by(None);
-        metrics.warned_of(&[]);
+        metrics.set_not_ready(None);
+        metrics.set_rule_warnings(&[]);
         let text = metrics.text();
         for file in [
             include_str!("../../deploy/prometheus/alerts.yml"),

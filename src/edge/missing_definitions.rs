@@ -33,7 +33,7 @@ impl RequestedScope {
             Self::Known(known) => known.as_slice(),
             Self::AllOrNone => return false,
         };
-        let known: Vec<Question> = match MissingDefinition::of(refusal) {
+        let known: Vec<Question> = match MissingDefinition::from_status(refusal) {
             Some(lacking) => asked.iter().filter(|question| !lacking.is_for(question)).cloned().collect(),
             None => Vec::new(),
         };
@@ -77,8 +77,8 @@ struct MissingDefinition {
 
 impl MissingDefinition {
     /// Reads it from the details of a refusal.
-    fn of(refusal: &Status) -> Option<Self> {
-        let mut names = ErrorInfo::of(refusal).metadata;
+    fn from_status(refusal: &Status) -> Option<Self> {
+        let mut names = ErrorInfo::from_status(refusal).metadata;
         let definition = names.remove("definition_name")?;
         Some(Self { definition, member: names.remove("relation_or_permission_name") })
     }

@@ -20,11 +20,11 @@ use crate::shared::Shared;
 use crate::state::State;
 
 /// The longest list that an edge returns. Longer lists come from a node, which streams them.
-const LONGEST_LIST: usize = 100_000;
+const MAX_LIST_ITEMS: usize = 100_000;
 /// The time limit for a question that takes a separate thread.
-const PATIENCE: Duration = Duration::from_secs(5);
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most questions answered together on the calling thread; more take a separate thread.
-const FEW: usize = 16;
+const MAX_INLINE_CHECKS: usize = 16;
 
 /// A whole list.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Shared {
     async fn await_state(&self, freshness: &Freshness) -> Result<(), NoAnswer> {
         let token = match freshness {
             Freshness::Fast => return Ok(()),
-            Freshness::OfNode => return Err(NoAnswer::NotFresh),
+            Freshness::NodeOnly => return Err(NoAnswer::NotFresh),
             Freshness::AtLeast(token) => token,
         };
         let wanted = match Zookie::decode(token) {
@@ -92,14 +92,14 @@ impl Shared {
     }
 
     async fn decide(self: &Arc<Self>, item: &CheckItem) -> Result<Answer, NoAnswer> {
-        match self.check_at_once(item) {
+        match self.check_inline(item) {
             Err(NoAnswer::Large) => {}
             answered => return answered,
         }
         let shared = Arc::clone(self);
         let item = item.clone();
         let work = move |cancel_token: &CancelToken| shared.check(&item, &Budget::on_behalf_of(cancel_token.clone()));
-        Box::pin(self.pool.run(PATIENCE, work)).await
+        Box::pin(self.pool.run(EVALUATION_TIMEOUT, work)).await
     }
 
     /// Answers many questions from one state. An invalid question does not affect the others.
@@ -124,7 +124,7 @@ impl Shared {
                 let answers = items.iter().map(|item| match state.check(item, budget) {
                     // If one question needs a node, all are sent there, since all answers must come from one state.
                     Err(error @ CheckError::Store(_)) => Err(error),
-                    Err(error) if is_first && is_for_want_of_budget(&error) => Err(error),
+                    Err(error) if is_first && is_budget_exceeded(&error) => Err(error),
                     answered => Ok(answered.map_err(Error::from)),
                 });
                 let decisions = answers.collect::<Result<Vec<_>, CheckError>>()?;
@@ -134,7 +134,7 @@ impl Shared {
                     };
                     shared.sample(item, decision, state);
                     match (*decision == Decision::Allowed).then(|| state.explain(item, budget)) {
-                        Some(Err(error)) if is_first && is_for_want_of_budget(&error) => Err(error),
+                        Some(Err(error)) if is_first && is_budget_exceeded(&error) => Err(error),
                         // A path that cannot be found changes no answer.
                         found => Ok(found.and_then(Result::ok)),
                     }
@@ -144,8 +144,8 @@ impl Shared {
                 Ok(Answers { decisions, explanations })
             })
         };
-        if items.len() <= FEW {
-            match each(self, &items, &Self::at_once(), true) {
+        if items.len() <= MAX_INLINE_CHECKS {
+            match each(self, &items, &Self::inline_budget(), true) {
                 Err(NoAnswer::Large) => {}
                 answered => return answered,
             }
@@ -153,7 +153,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let work =
             move |cancel_token: &CancelToken| each(&shared, &items, &Budget::on_behalf_of(cancel_token.clone()), false);
-        self.pool.run(PATIENCE, work).await
+        self.pool.run(EVALUATION_TIMEOUT, work).await
     }
 
     /// All objects of a type on which a subject has a permission.
@@ -166,7 +166,7 @@ impl Shared {
         self.note_lookup(|| resource_lookup(&question), freshness);
         let about = question.resource_type.clone();
         self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_of_list(&question.subject.object);
+            let plan = state.plan_for_list(&question.subject.object);
             let check_context = state.check_context(context);
             let now = check_context.now;
             let mut lookup =
@@ -189,7 +189,7 @@ impl Shared {
         self.note_lookup(|| subject_lookup(&question), freshness);
         let about = question.resource.object_type.clone();
         self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_of_list(&question.resource);
+            let plan = state.plan_for_list(&question.resource);
             let check_context = state.check_context(context);
             let mut lookup = SubjectLookup::new(plan, question.clone(), check_context, LookupBudget::default())?;
             gather(|| {
@@ -207,7 +207,7 @@ impl Shared {
         self: &Arc<Self>,
         about: TypeName,
         freshness: &Freshness,
-        look: impl FnOnce(&State, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
+        lookup: impl FnOnce(&State, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
     ) -> Result<ListResult<T>, NoAnswer> {
         self.await_state(freshness).await?;
         let shared = Arc::clone(self);
@@ -215,21 +215,21 @@ impl Shared {
             // Separates errors of the lookup from errors of the edge.
             let ((found, since), zookie) = shared.answer(|state| {
                 shared.meets_floors(state, [&about])?;
-                Ok((look(state, cancel_token), state.since()))
+                Ok((lookup(state, cancel_token), state.since()))
             })?;
             match found {
-                Ok(found) if found.len() > LONGEST_LIST => Err(NoAnswer::Large),
+                Ok(found) if found.len() > MAX_LIST_ITEMS => Err(NoAnswer::Large),
                 Ok(all) => Ok(ListResult { all, zookie, since }),
                 Err(LookupError::Store(StoreError::NotInMemory)) => Err(NoAnswer::NotHeld),
                 Err(LookupError::Check(error)) => Err(error.into()),
                 Err(error) => Err(NoAnswer::Wrong(error.into())),
             }
         };
-        self.pool.run(PATIENCE, work).await.inspect(|found: &ListResult<T>| note_index(found.zookie))
+        self.pool.run(EVALUATION_TIMEOUT, work).await.inspect(|found: &ListResult<T>| note_index(found.zookie))
     }
 }
 
-fn is_for_want_of_budget(error: &CheckError) -> bool {
+fn is_budget_exceeded(error: &CheckError) -> bool {
     matches!(
         error,
         CheckError::DepthExceeded { .. } | CheckError::StepsExceeded { .. } | CheckError::CaveatStepsExceeded { .. }
@@ -241,7 +241,7 @@ fn gather<T>(mut next: impl FnMut() -> Result<Option<Vec<T>>, LookupError>) -> R
     let mut all = Vec::new();
     while let Some(batch) = next()? {
         all.extend(batch);
-        if all.len() > LONGEST_LIST {
+        if all.len() > MAX_LIST_ITEMS {
             break;
         }
     }

@@ -39,11 +39,11 @@ pub struct Settings {
 impl Settings {
     /// Settings for an edge that has no copy on the disk, and forwards the questions that it cannot answer.
     #[must_use]
-    pub fn new(name: impl Into<String>, questions: Vec<Question>, ways: ClusterEndpoints) -> Self {
+    pub fn new(name: impl Into<String>, questions: Vec<Question>, endpoints: ClusterEndpoints) -> Self {
         Self {
             name: name.into(),
             questions,
-            ways,
+            ways: endpoints,
             folder: None,
             forwards: true,
             patience: Duration::from_millis(50),

@@ -31,9 +31,9 @@ use crate::thread_pool::ThreadPool;
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_edge::edge";
 /// The limits for a question on the calling thread: some hundred microseconds, and a small part of its stack.
-const AT_ONCE_DEPTH: u32 = 64;
-const AT_ONCE_STEPS: u64 = 256;
-const AT_ONCE_CAVEAT_STEPS: u64 = 5_000;
+const INLINE_MAX_DEPTH: u32 = 64;
+const INLINE_MAX_STEPS: u64 = 256;
+const INLINE_MAX_CAVEAT_STEPS: u64 = 5_000;
 
 /// What the tasks of an edge share.
 pub(crate) struct Shared {
@@ -45,17 +45,17 @@ pub(crate) struct Shared {
     /// The index of the state. Notified of each new state and each lease.
     pub(crate) changed: watch::Sender<u64>,
     /// Notified when everything must be loaded again.
-    pub(crate) anew: Notify,
-    pub(crate) age: Staleness,
+    pub(crate) reload_needed: Notify,
+    pub(crate) staleness: Staleness,
     /// The greatest age in milliseconds of the state by which the edge may decide without a lease, as agreed with the
     /// cluster; 0 if it may not.
-    unawaited_ms: AtomicU64,
+    agreed_staleness_ms: AtomicU64,
     /// Whether the state is known to be wrong.
     discarded: AtomicBool,
     /// The failure of the last stream, until there is a lease.
-    pub(crate) trouble: watch::Sender<Option<NotReady>>,
+    pub(crate) last_failure: watch::Sender<Option<NotReady>>,
     /// The edges that follow this one.
-    pub(crate) below: Downstream,
+    pub(crate) downstream: Downstream,
     pub(crate) cluster: ClusterClient,
     pub(crate) pool: ThreadPool,
     pub(crate) metrics: Metrics,
@@ -79,12 +79,12 @@ impl Shared {
             point: ArcSwap::default(),
             state: ArcSwapOption::empty(),
             changed: watch::Sender::new(0),
-            anew: Notify::new(),
-            age: Staleness::default(),
-            unawaited_ms: AtomicU64::new(0),
+            reload_needed: Notify::new(),
+            staleness: Staleness::default(),
+            agreed_staleness_ms: AtomicU64::new(0),
             discarded: AtomicBool::new(false),
-            trouble: watch::Sender::new(None),
-            below: Downstream::default(),
+            last_failure: watch::Sender::new(None),
+            downstream: Downstream::default(),
             cluster: ClusterClient::new(settings.ways.clone()),
             pool: ThreadPool::new(),
             metrics: Metrics::new(&settings.audit.as_ref().map(|log| log.metrics().clone()).unwrap_or_default()),
@@ -97,7 +97,7 @@ impl Shared {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        let may_answer = || self.point.load().begin(clock::now()).is_some() || self.goes_on();
+        let may_answer = || self.point.load().begin(clock::now()).is_some() || self.may_answer_without_lease();
         !self.is_discarded() && self.state.load().is_some() && may_answer()
     }
 
@@ -106,8 +106,8 @@ impl Shared {
         if self.is_ready() {
             return None;
         }
-        if let Some(trouble) = &*self.trouble.borrow() {
-            return Some(trouble.clone());
+        if let Some(last_failure) = &*self.last_failure.borrow() {
+            return Some(last_failure.clone());
         }
         let (kind, message) = match &*self.state.load() {
             None => (NotReadyReason::Loading, "it is loading"),
@@ -139,19 +139,20 @@ impl Shared {
     }
 
     /// Allows decisions without a lease by a state of up to this age, as no write waits for it; `None` forbids them.
-    pub(crate) fn agree(&self, max_staleness: Option<Duration>) {
-        let most = max_staleness.min(self.settings.max_staleness).unwrap_or_default();
-        self.unawaited_ms.store(u64::try_from(most.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    pub(crate) fn set_agreed_staleness(&self, max_staleness: Option<Duration>) {
+        let max_age = max_staleness.min(self.settings.max_staleness).unwrap_or_default();
+        self.agreed_staleness_ms.store(u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 
     /// The greatest age of the state by which it may decide without a lease; `None` if it may not.
-    pub(crate) fn agreed(&self) -> Option<Duration> {
-        Some(self.unawaited_ms.load(Relaxed)).filter(|most| *most > 0).map(Duration::from_millis)
+    pub(crate) fn agreed_staleness(&self) -> Option<Duration> {
+        Some(self.agreed_staleness_ms.load(Relaxed)).filter(|max_age| *max_age > 0).map(Duration::from_millis)
     }
 
     /// Whether the edge may decide now without a lease.
-    fn goes_on(&self) -> bool {
-        self.agreed().is_some_and(|most| self.age.get(clock::now()).is_some_and(|age| age <= most))
+    fn may_answer_without_lease(&self) -> bool {
+        self.agreed_staleness()
+            .is_some_and(|max_age| self.staleness.get(clock::now()).is_some_and(|age| age <= max_age))
     }
 
     /// Checks that an answer about objects of these types meets their floors.
@@ -165,14 +166,18 @@ impl Shared {
         }
         match state.floors.strictest(about) {
             None => Ok(()),
-            Some((Floor::MaxStaleness(most), _)) if self.age.get(clock::now()).is_some_and(|age| age <= most) => Ok(()),
+            Some((Floor::MaxStaleness(max_age), _))
+                if self.staleness.get(clock::now()).is_some_and(|age| age <= max_age) =>
+            {
+                Ok(())
+            }
             Some((Floor::MaxStaleness(_) | Floor::FullyConsistent, by)) => Err(NoAnswer::BelowFloor(by)),
         }
     }
 
     /// The index before which neither this edge nor its followers answer any more.
     pub(crate) fn confirmed(&self) -> u64 {
-        self.below.confirmed(&self.point.load())
+        self.downstream.confirmed(&self.point.load())
     }
 
     /// Updates the metrics that are measured on request.
@@ -180,9 +185,9 @@ impl Shared {
         let metrics = &self.metrics;
         metrics.ready.set(i64::from(self.is_ready()));
         metrics.lease.set(self.point.load().lease_left(clock::now()).as_secs_f64());
-        metrics.age.set(self.age.get(clock::now()).map_or(f64::NAN, |age| age.as_secs_f64()));
-        metrics.edges.set(i64::try_from(self.below.count()).unwrap_or(i64::MAX));
-        metrics.obstructed_by(self.obstacle().map(|obstacle| obstacle.kind));
+        metrics.age.set(self.staleness.get(clock::now()).map_or(f64::NAN, |age| age.as_secs_f64()));
+        metrics.edges.set(i64::try_from(self.downstream.count()).unwrap_or(i64::MAX));
+        metrics.set_not_ready(self.obstacle().map(|obstacle| obstacle.kind));
         if let Some(state) = &*self.state.load() {
             let whole = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
             metrics.index.set(i64::try_from(state.revision().index()).unwrap_or(i64::MAX));
@@ -192,17 +197,17 @@ impl Shared {
     }
 
     /// The limits for a question on the calling thread.
-    pub(crate) fn at_once() -> Budget {
+    pub(crate) fn inline_budget() -> Budget {
         Budget {
-            max_depth: AT_ONCE_DEPTH,
-            max_steps: AT_ONCE_STEPS,
-            max_caveat_steps: AT_ONCE_CAVEAT_STEPS,
+            max_depth: INLINE_MAX_DEPTH,
+            max_steps: INLINE_MAX_STEPS,
+            max_caveat_steps: INLINE_MAX_CAVEAT_STEPS,
             cancel_token: CancelToken::default(),
         }
     }
 
-    pub(crate) fn check_at_once(&self, item: &CheckItem) -> Result<Answer, NoAnswer> {
-        self.check(item, &Self::at_once())
+    pub(crate) fn check_inline(&self, item: &CheckItem) -> Result<Answer, NoAnswer> {
+        self.check(item, &Self::inline_budget())
     }
 
     /// Answers from the newest state, if the edge may answer.
@@ -219,7 +224,7 @@ impl Shared {
     /// Begins an answer, if the edge may give one now: with a ticket, or without a lease if no write waits for this edge.
     pub(crate) fn begin(&self, point: &EnforcementPoint) -> Result<Option<CheckGuard>, NoAnswer> {
         let ticket = point.begin(clock::now());
-        if self.is_discarded() || (ticket.is_none() && !self.goes_on()) {
+        if self.is_discarded() || (ticket.is_none() && !self.may_answer_without_lease()) {
             Err(NoAnswer::Unavailable)
         } else {
             Ok(ticket)
@@ -228,7 +233,7 @@ impl Shared {
 
     /// Whether an answer that began with this ticket may be given now. The ticket must live until then.
     pub(crate) fn may_answer(&self, point: &EnforcementPoint, ticket: Option<&CheckGuard>) -> bool {
-        ticket.is_some_and(|ticket| point.may_answer(ticket, clock::now())) || self.goes_on()
+        ticket.is_some_and(|ticket| point.may_answer(ticket, clock::now())) || self.may_answer_without_lease()
     }
 
     /// Applies `decide` to the newest state, if the edge may answer both before and after that.
@@ -256,20 +261,20 @@ impl Shared {
     }
 
     /// Handles a difference from the cluster: the edge answers nothing before it has loaded everything again.
-    pub(crate) fn differs(&self, what: &str) {
+    pub(crate) fn handle_divergence(&self, what: &str) {
         self.discard();
         self.metrics.differences.inc();
         tracing::error!(target: LOG_TARGET, %what, "the edge differs from the cluster, which is a bug; it loads everything again before \
                                 it answers");
-        self.anew.notify_one();
+        self.reload_needed.notify_one();
     }
 
     /// Stops answering from the current state, here and in the followers.
     pub(crate) fn discard(&self) {
         self.discarded.store(true, Relaxed);
         self.point.load().fenced();
-        self.age.forget();
-        self.below.discard();
+        self.staleness.forget();
+        self.downstream.discard();
     }
 
     /// Whether the state is known to be wrong.
@@ -278,15 +283,15 @@ impl Shared {
     }
 
     /// Notes that everything was loaded again.
-    pub(crate) fn replaced(&self) {
+    pub(crate) fn clear_discarded(&self) {
         self.discarded.store(false, Relaxed);
     }
 
     /// Discards a state of another cluster, or of one that was restored.
-    pub(crate) fn begin_anew(&self) {
+    pub(crate) fn reset(&self) {
         self.point.swap(Arc::default()).fenced();
-        self.age.forget();
+        self.staleness.forget();
         self.state.store(None);
-        self.below.begin_anew();
+        self.downstream.reset();
     }
 }

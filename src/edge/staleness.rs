@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwapOption;
 
 /// The most known indexes that the state has not reached yet. Leases are granted each second.
-const AHEAD: usize = 16;
+const MAX_PENDING_BOUNDS: usize = 16;
 
 /// States at `index` or later have everything that was acknowledged before a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,19 +53,19 @@ impl Staleness {
     /// Adds a known index and its moment, while the state is at `reached`.
     pub(crate) fn learn(&self, fresh: FreshnessBound, reached: u64) {
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
-        if ahead.len() == AHEAD {
+        if ahead.len() == MAX_PENDING_BOUNDS {
             ahead.pop_front();
         }
         ahead.push_back(fresh);
-        self.take(&mut ahead, reached);
+        self.advance(&mut ahead, reached);
     }
 
     /// Notes that the state has reached this index.
     pub(crate) fn reach(&self, index: u64) {
-        self.take(&mut self.ahead.lock().unwrap_or_else(PoisonError::into_inner), index);
+        self.advance(&mut self.ahead.lock().unwrap_or_else(PoisonError::into_inner), index);
     }
 
-    fn take(&self, ahead: &mut VecDeque<FreshnessBound>, reached: u64) {
+    fn advance(&self, ahead: &mut VecDeque<FreshnessBound>, reached: u64) {
         let known = self.latest();
         let newest = ahead.iter().filter(|fresh| fresh.index <= reached).chain(&known).max_by_key(|fresh| fresh.as_of);
         if newest != known.as_ref() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_audit::PATH_ROOM;
+use quorate_audit::PATH_LIMITS;
 use quorate_convert::Zookie;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, Budget, CheckContext, CheckError, CheckItem, Explanation, Plan};
@@ -77,7 +77,7 @@ impl State {
 
     /// The time for expirations: the later of the cluster's and the local one.
     pub(crate) fn now(&self) -> TimestampMs {
-        self.time.max(clock::of_day())
+        self.time.max(clock::wall_time())
     }
 
     pub(crate) fn schema(&self) -> &Schema {
@@ -102,7 +102,7 @@ impl State {
     }
 
     /// The schema for a list that is requested for an object.
-    pub(crate) fn plan_of_list(&self, asked_for: &ObjectRef) -> &Plan {
+    pub(crate) fn plan_for_list(&self, asked_for: &ObjectRef) -> &Plan {
         self.chosen(|rollout| rollout.has(asked_for))
     }
 
@@ -129,7 +129,7 @@ impl State {
     /// The explanation of an answer, for the audit log.
     pub(crate) fn explain(&self, item: &CheckItem, budget: &Budget) -> Result<Explanation, CheckError> {
         let plan = self.plan(&item.resource, &item.subject.object);
-        Ok(engine::explain(plan, &self.view, item, self.now(), &self.suspended, budget, PATH_ROOM)?.1)
+        Ok(engine::explain(plan, &self.view, item, self.now(), &self.suspended, budget, PATH_LIMITS)?.1)
     }
 
     /// Visits all relationships, in no particular order.

@@ -91,7 +91,9 @@ impl StateBuilder {
 
     /// Handles the start of a stream. Discards partly loaded content.
     pub(crate) fn following(&mut self, message: &Following) -> Result<(), StateBuilderError> {
-        (self.loading, self.suspension_pages, self.has_suspensions) = (None, SubjectMap::default(), false);
+        self.loading = None;
+        self.suspension_pages = SubjectMap::default();
+        self.has_suspensions = false;
         if message.continues && (self.held.is_none() || (message.lineage, message.store) != (self.lineage, self.store))
         {
             return Err(StateBuilderError::OutOfOrder("the continuation of a state that is not held"));
@@ -100,7 +102,8 @@ impl StateBuilder {
             // Indexes of another lineage, and relationships of another store, do not fit the current content.
             self.forget();
         }
-        (self.lineage, self.store) = (message.lineage, message.store);
+        self.lineage = message.lineage;
+        self.store = message.store;
         Ok(())
     }
 
@@ -121,7 +124,8 @@ impl StateBuilder {
                 if !is_same(&schemas.sent, &held.schemas.sent) {
                     held.changed = index;
                 }
-                (held.schemas, held.is_new) = (schemas, true);
+                held.schemas = schemas;
+                held.is_new = true;
             }
             Some(_) | None => self.loading = Some(Content::new(schemas, index)),
         }
@@ -165,7 +169,8 @@ impl StateBuilder {
                 let held = held.ok_or(StateBuilderError::OutOfOrder("changes of suspensions"))?;
                 held.advance(update.index)?;
                 update.apply_to(held.suspensions.get_or_insert_default());
-                (held.changed, held.is_new) = (update.index, true);
+                held.changed = update.index;
+                held.is_new = true;
             }
             SuspensionUpdateKind::Page => update.apply_to(&mut self.suspension_pages),
             SuspensionUpdateKind::LastPage => {
@@ -175,7 +180,8 @@ impl StateBuilder {
                 if let Some(held) =
                     self.held.as_mut().filter(|held| self.loading.is_none() || held.suspensions.is_none())
                 {
-                    (held.suspensions, held.is_new) = (Some(all.clone()), true);
+                    held.suspensions = Some(all.clone());
+                    held.is_new = true;
                 }
                 if let Some(loading) = &mut self.loading {
                     loading.suspensions = Some(all);
@@ -206,7 +212,8 @@ impl StateBuilder {
                 }
             }
         }
-        (held.changed, held.is_new) = (index, true);
+        held.changed = index;
+        held.is_new = true;
         Ok(())
     }
 
@@ -322,7 +329,8 @@ impl Content {
 
     fn reach(&mut self, index: u64, time_ms: u64) -> Result<(), StateBuilderError> {
         self.advance(Revision::new(index))?;
-        (self.time, self.is_new) = (self.time.max(TimestampMs(time_ms)), true);
+        self.time = self.time.max(TimestampMs(time_ms));
+        self.is_new = true;
         Ok(())
     }
 }

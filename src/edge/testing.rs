@@ -122,21 +122,21 @@ pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
     tokio::time::timeout(Duration::from_secs(20), wait).await.expect("it comes to hold");
 }
 
-/// Passes messages about the state to `feed`.
+/// Passes messages about the state to `builder`.
 pub(crate) fn take(
-    feed: &mut StateBuilder,
+    builder: &mut StateBuilder,
     messages: impl IntoIterator<Item = Message>,
 ) -> Result<(), StateBuilderError> {
     messages.into_iter().try_for_each(|message| match message {
-        Message::Following(following) => feed.following(&following),
-        Message::Schema(schema) => feed.schema(schema),
-        Message::Relationships(page) => feed.relationships(page),
-        Message::Loaded(loaded) => feed.loaded(&loaded),
-        Message::Changes(changes) => feed.changes(changes),
-        Message::Progress(progress) => feed.progress(&progress),
-        Message::Modes(modes) => feed.modes(modes),
-        Message::Floors(floors) => feed.floors(floors),
-        Message::Suspensions(suspensions) => feed.suspensions(&suspensions),
+        Message::Following(following) => builder.following(&following),
+        Message::Schema(schema) => builder.schema(schema),
+        Message::Relationships(page) => builder.relationships(page),
+        Message::Loaded(loaded) => builder.loaded(&loaded),
+        Message::Changes(changes) => builder.changes(changes),
+        Message::Progress(progress) => builder.progress(&progress),
+        Message::Modes(modes) => builder.modes(modes),
+        Message::Floors(floors) => builder.floors(floors),
+        Message::Suspensions(suspensions) => builder.suspensions(&suspensions),
         other => panic!("{other:?} is for the follower"),
     })
 }
@@ -264,7 +264,7 @@ pub(crate) async fn frozen() -> (TcpListener, Endpoint) {
 /// A simulated node. It ends with the test.
 #[derive(Clone)]
 pub(crate) struct Node {
-    pub(crate) ways: ClusterEndpoints,
+    pub(crate) endpoints: ClusterEndpoints,
     streams: Arc<Mutex<mpsc::Receiver<Stream>>>,
 }
 
@@ -276,8 +276,8 @@ impl Node {
         let service = EdgeServiceServer::new(Scripted(sender));
         tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpIncoming::from(listener)));
         let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("valid");
-        let ways = ClusterEndpoints { nodes: vec![endpoint], authorization: None, store: None };
-        Self { ways, streams: Arc::new(Mutex::new(streams)) }
+        let endpoints = ClusterEndpoints { nodes: vec![endpoint], authorization: None, store: None };
+        Self { endpoints, streams: Arc::new(Mutex::new(streams)) }
     }
 
     /// The next stream that an edge opens.

@@ -17,30 +17,30 @@ const LOG_TARGET: &str = "quorate_edge::queries";
 const STACK_BYTES: usize = 16 << 20;
 
 pub(crate) struct ThreadPool {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl ThreadPool {
     pub(crate) fn new() -> Self {
-        let places = thread::available_parallelism().map_or(1, usize::from);
-        Self { places: Arc::new(Semaphore::new(places)) }
+        let permits = thread::available_parallelism().map_or(1, usize::from);
+        Self { permits: Arc::new(Semaphore::new(permits)) }
     }
 
-    /// Runs `work` on a separate thread. If it does not finish within `patience`, there is no answer.
+    /// Runs `work` on a separate thread. If it does not finish within `time_limit`, there is no answer.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        patience: Duration,
+        time_limit: Duration,
         work: impl FnOnce(&CancelToken) -> Result<T, NoAnswer> + Send + 'static,
     ) -> Result<T, NoAnswer> {
-        let cancel_token = CancelToken::until(Instant::now() + patience);
-        let place = tokio::time::timeout(patience, Arc::clone(&self.places).acquire_owned()).await;
-        let Ok(Ok(place)) = place else { return Err(NoAnswer::Large) };
+        let cancel_token = CancelToken::until(Instant::now() + time_limit);
+        let permit = tokio::time::timeout(time_limit, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else { return Err(NoAnswer::Large) };
         let (sender, receiver) = oneshot::channel();
-        let leaves = CancelOnDrop(cancel_token.clone());
+        let cancel_on_drop = CancelOnDrop(cancel_token.clone());
         let thread = thread::Builder::new().name("quorate-edge".to_owned()).stack_size(STACK_BYTES);
         let spawned = thread.spawn(move || {
             let done = catch_unwind(AssertUnwindSafe(|| work(&cancel_token))).unwrap_or(Err(NoAnswer::Unavailable));
-            drop(place);
+            drop(permit);
             // The caller may have stopped waiting.
             let _ = sender.send(done);
         });
@@ -49,7 +49,7 @@ impl ThreadPool {
             return Err(NoAnswer::Large);
         }
         let done = receiver.await.unwrap_or(Err(NoAnswer::Unavailable));
-        drop(leaves);
+        drop(cancel_on_drop);
         done
     }
 }

@@ -31,28 +31,28 @@ use crate::staleness::FreshnessBound;
 use crate::state_builder::{StateBuilder, StateBuilderError};
 
 /// The most messages that wait to be sent to the node.
-const OUTGOING: usize = 64;
+const MAX_OUTGOING_MESSAGES: usize = 64;
 /// The most messages processed before the new state is published.
-const BATCH: usize = 256;
+const MAX_BATCH_MESSAGES: usize = 256;
 /// The time limit for a connection and its first response.
-const CONNECTING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// While the lease lasts, a node that has not renewed it for so long is left for another one. Then half of the lease is
 /// left: enough to register there, even if the silent node led and the others must elect a leader first.
-const UNRENEWED: Duration = Duration::from_millis(1500);
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The same without a lease, when there is nothing to lose; and the longest time without any message.
-const SILENCE: Duration = Duration::from_secs(4);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest time without a message while a node collects the scope.
-const SILENCE_WHILE_LOADING: Duration = Duration::from_secs(60);
+const LOADING_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// When nothing has arrived for so long, the connection is tested with a ping: a node that collects the scope reacts, a
 /// frozen one does not.
 const PING_AFTER: Duration = Duration::from_millis(750);
 /// The connection ends when a ping has no reply for so long.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 /// How often a lease is renewed while it lasts. So a node that falls silent leaves at least five sixths of it.
-const RENEWALS: u32 = 6;
+const RENEWALS_PER_LEASE: u32 = 6;
 /// The pause before a retry, doubled up to the longest.
-const PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The largest accepted message; nodes never send larger ones.
 const MESSAGE_BYTES: usize = 64 << 20;
 /// With this metadata, an edge promises to answer only from the relationships that it receives, and to send other
@@ -63,7 +63,7 @@ const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
 /// Why a stream has ended.
 #[derive(Debug, thiserror::Error)]
 enum StreamEnd {
-    #[error("the node cannot be reached: {}", root(.0))]
+    #[error("the node cannot be reached: {}", root_cause(.0))]
     Unreachable(#[from] tonic::transport::Error),
     #[error("the node ended the stream: {} ({:?})", .0.message(), .0.code())]
     ByNode(Status),
@@ -72,17 +72,17 @@ enum StreamEnd {
     #[error("the node did not renew the lease: it may be cut off from the others")]
     Unrenewed,
     #[error(transparent)]
-    Feed(#[from] StateBuilderError),
+    InvalidMessages(#[from] StateBuilderError),
     #[error("everything must be loaded again")]
-    Anew,
+    Reload,
     #[error("the data for the permissions is loaded, except for {0}")]
-    Partly(String),
+    PartialScope(String),
     #[error("the edge stops")]
     Stopped,
 }
 
 /// The root cause of `error`: it says more than the connection error itself.
-fn root(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
 }
 
@@ -91,7 +91,7 @@ impl StreamEnd {
     fn obstacle(&self) -> Option<NotReady> {
         let (kind, message) = match self {
             Self::Unreachable(error) => {
-                (NotReadyReason::Unreachable, format!("no node can be reached: {}", root(error)))
+                (NotReadyReason::Unreachable, format!("no node can be reached: {}", root_cause(error)))
             }
             Self::Silent => (NotReadyReason::Unreachable, "no node answers".to_owned()),
             Self::Unrenewed => {
@@ -114,7 +114,7 @@ impl StreamEnd {
                     (NotReadyReason::Unreachable, format!("no node serves this edge: {}", status.message()))
                 }
             }
-            Self::Feed(_) | Self::Anew | Self::Partly(_) | Self::Stopped => return None,
+            Self::InvalidMessages(_) | Self::Reload | Self::PartialScope(_) | Self::Stopped => return None,
         };
         Some(NotReady { kind, message })
     }
@@ -122,37 +122,37 @@ impl StreamEnd {
 
 pub(crate) struct Upstream {
     shared: Arc<Shared>,
-    feed: StateBuilder,
-    asking: RequestedScope,
+    builder: StateBuilder,
+    scope_request: RequestedScope,
     /// The index of the next node.
     at: usize,
     /// The previous process with this folder, until the cluster knows that it has ended.
     predecessor: Option<u64>,
-    renewals: Duration,
+    renewal_interval: Duration,
     /// Whether the cluster waits for this edge: then the edge renews its lease even while a stream catches up.
     is_known: bool,
     /// Why the last stream ended, if there was no lease since.
     reason: Option<String>,
     /// Messages to pass on to followers with the next state, each with its index.
-    news: Vec<(u64, BacklogMessage)>,
+    for_followers: Vec<(u64, BacklogMessage)>,
     /// Whether the next state replaces the previous one completely.
     is_replaced: bool,
 }
 
 impl Upstream {
-    pub(crate) fn new(shared: Arc<Shared>, feed: StateBuilder, predecessor: Option<u64>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, builder: StateBuilder, predecessor: Option<u64>) -> Self {
         let at = rand::random_range(0..shared.settings.ways.nodes.len());
-        let renewals = Duration::from_secs(1);
+        let renewal_interval = Duration::from_secs(1);
         Self {
             shared,
-            feed,
-            asking: RequestedScope::default(),
+            builder,
+            scope_request: RequestedScope::default(),
             at,
             predecessor,
-            renewals,
+            renewal_interval,
             is_known: false,
             reason: None,
-            news: Vec::new(),
+            for_followers: Vec::new(),
             is_replaced: true,
         }
     }
@@ -160,67 +160,67 @@ impl Upstream {
     /// Runs until the edge stops.
     pub(crate) async fn run(mut self) {
         // A copy cannot answer before there is a lease, but it provides the modes.
-        self.show();
-        let mut pause = PAUSE;
+        self.publish_state();
+        let mut backoff = FIRST_BACKOFF;
         loop {
             let begin = Instant::now();
             let Err(ended) = self.follow().await;
             if matches!(ended, StreamEnd::Stopped) {
                 break;
             }
-            if begin.elapsed() > LONGEST_PAUSE {
-                pause = PAUSE;
+            if begin.elapsed() > MAX_BACKOFF {
+                backoff = FIRST_BACKOFF;
             }
-            if !self.asks_less(&ended) {
-                self.go_to_next(&ended);
+            if !self.narrow_scope(&ended) {
+                self.prepare_next_node(&ended);
             }
             tokio::select! {
-                () = tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))) => {}
+                () = tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..1.0))) => {}
                 () = self.shared.stop.cancelled() => break,
             }
-            pause = (2 * pause).min(LONGEST_PAUSE);
+            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
         self.shared.point.load().fenced();
     }
 
     /// Whether the stream ended only because the schema lacks what some questions are about: then the same node can send
     /// the rest.
-    fn asks_less(&mut self, ended: &StreamEnd) -> bool {
+    fn narrow_scope(&mut self, ended: &StreamEnd) -> bool {
         match ended {
-            StreamEnd::Partly(questions) => {
+            StreamEnd::PartialScope(questions) => {
                 tracing::warn!(questions, "the schema does not have these permissions; all others are answered");
                 true
             }
-            StreamEnd::ByNode(refusal) => self.asking.leave_out(&self.shared.settings.questions, refusal),
+            StreamEnd::ByNode(refusal) => self.scope_request.leave_out(&self.shared.settings.questions, refusal),
             StreamEnd::Unreachable(_)
             | StreamEnd::Silent
             | StreamEnd::Unrenewed
-            | StreamEnd::Feed(_)
-            | StreamEnd::Anew
+            | StreamEnd::InvalidMessages(_)
+            | StreamEnd::Reload
             | StreamEnd::Stopped => false,
         }
     }
 
     /// Prepares the next node to continue a stream that ended.
-    fn go_to_next(&mut self, ended: &StreamEnd) {
+    fn prepare_next_node(&mut self, ended: &StreamEnd) {
         if let Some(obstacle) = ended.obstacle() {
-            self.shared.trouble.send_replace(Some(obstacle));
+            self.shared.last_failure.send_replace(Some(obstacle));
         }
         match ended {
             // The state may be incomplete.
-            StreamEnd::Feed(_) => {
-                self.feed.forget();
-                self.asking.failed();
+            StreamEnd::InvalidMessages(_) => {
+                self.builder.forget();
+                self.scope_request.failed();
             }
-            StreamEnd::Anew => {
-                self.feed.forget();
+            StreamEnd::Reload => {
+                self.builder.forget();
                 self.is_known = false;
             }
             StreamEnd::Unreachable(_)
             | StreamEnd::ByNode(_)
             | StreamEnd::Silent
             | StreamEnd::Unrenewed
-            | StreamEnd::Partly(_)
+            | StreamEnd::PartialScope(_)
             | StreamEnd::Stopped => {}
         }
         self.shared.metrics.streams_ended.inc();
@@ -237,10 +237,10 @@ impl Upstream {
     /// Runs one stream until it ends.
     async fn follow(&mut self) -> Result<std::convert::Infallible, StreamEnd> {
         let shared = Arc::clone(&self.shared);
-        let ways = &shared.settings.ways;
-        let (to_node, outgoing) = mpsc::channel(OUTGOING);
-        let held = self.feed.held().map(|(lineage, at)| HeldState { lineage, index: at.index() });
-        let (questions, held) = match &self.asking {
+        let endpoints = &shared.settings.ways;
+        let (to_node, outgoing) = mpsc::channel(MAX_OUTGOING_MESSAGES);
+        let held = self.builder.held().map(|(lineage, at)| HeldState { lineage, index: at.index() });
+        let (questions, held) = match &self.scope_request {
             RequestedScope::Known(known) => (known, None),
             RequestedScope::All | RequestedScope::Rest | RequestedScope::AllOrNone => {
                 (&shared.settings.questions, held)
@@ -253,80 +253,81 @@ impl Upstream {
             () = shared.stop.cancelled() => return Err(StreamEnd::Stopped),
         }
         let open = async {
-            let endpoint = ways.nodes[self.at].clone().connect_timeout(CONNECTING);
+            let endpoint = endpoints.nodes[self.at].clone().connect_timeout(CONNECT_TIMEOUT);
             let endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
             let mut node = EdgeServiceClient::new(endpoint.connect().await?).max_decoding_message_size(MESSAGE_BYTES);
-            let mut request = ways.stamp(ReceiverStream::new(outgoing));
+            let mut request = endpoints.request(ReceiverStream::new(outgoing));
             request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
             let answer = node.follow(request).await;
             Ok::<_, StreamEnd>(answer.map_err(StreamEnd::ByNode)?.into_inner())
         };
         let messages = tokio::select! {
-            opened = timeout(CONNECTING, open) => opened.map_err(|_| StreamEnd::Silent)??,
+            opened = timeout(CONNECT_TIMEOUT, open) => opened.map_err(|_| StreamEnd::Silent)??,
             () = shared.stop.cancelled() => return Err(StreamEnd::Stopped),
         };
-        self.take_all(LeaseSession::new(to_node), messages).await
+        self.receive_all(LeaseSession::new(to_node), messages).await
     }
 
-    async fn take_all(
+    async fn receive_all(
         &mut self,
         mut session: LeaseSession,
         mut messages: Streaming<FollowResponse>,
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let shared = Arc::clone(&self.shared);
-        let mut anew = pin!(shared.anew.notified());
+        let mut reload_needed = pin!(shared.reload_needed.notified());
         let mut heard = Instant::now();
         loop {
-            let silence = if session.is_loaded { SILENCE } else { SILENCE_WHILE_LOADING };
-            let unrenewed = self.unrenewed(&session);
+            let silence = if session.is_loaded { IDLE_TIMEOUT } else { LOADING_IDLE_TIMEOUT };
+            let renewal_deadline = self.renewal_deadline(&session);
             let message = tokio::select! {
                 () = shared.stop.cancelled() => {
                     session.leave(&shared).await;
                     return Err(StreamEnd::Stopped);
                 }
-                () = &mut anew => {
+                () = &mut reload_needed => {
                     session.leave(&shared).await;
-                    return Err(StreamEnd::Anew);
+                    return Err(StreamEnd::Reload);
                 }
                 () = tokio::time::sleep_until(session.next_renewal), if session.is_registered => {
-                    session.renew(&shared, self.renewals);
+                    session.renew(&shared, self.renewal_interval);
                     continue;
                 }
-                () = tokio::time::sleep(session.glance(&shared)), if session.is_asked => {
+                () = tokio::time::sleep(session.poll_interval(&shared)), if session.is_asked => {
                     session.confirm(&shared);
                     continue;
                 }
-                () = shared.below.heard.notified(), if session.is_asked => {
+                () = shared.downstream.heard.notified(), if session.is_asked => {
                     session.confirm(&shared);
                     continue;
                 }
                 () = tokio::time::sleep_until(heard + silence) => return Err(StreamEnd::Silent),
-                () = tokio::time::sleep_until(unrenewed.unwrap_or(heard)), if unrenewed.is_some() => {
+                () = tokio::time::sleep_until(renewal_deadline.unwrap_or(heard)), if renewal_deadline.is_some() => {
                     return Err(StreamEnd::Unrenewed);
                 }
                 message = messages.message() => message,
             };
             heard = Instant::now();
-            self.take(&mut session, message)?;
-            for _ in 0..BATCH {
+            self.handle(&mut session, message)?;
+            for _ in 0..MAX_BATCH_MESSAGES {
                 let Some(more) = messages.message().now_or_never() else { break };
-                self.take(&mut session, more)?;
+                self.handle(&mut session, more)?;
             }
-            self.show();
+            self.publish_state();
             session.confirm(&shared);
         }
     }
 
     /// When the node is left because it does not renew the lease; `None` if that is no reason. While it sends the scope,
     /// its answer may be behind much data, and with another node all of that would begin anew.
-    fn unrenewed(&self, session: &LeaseSession) -> Option<Instant> {
-        let is_alone = self.shared.settings.ways.nodes.len() == 1;
-        let since = session.unrenewed_since.filter(|_| session.is_loaded && !self.feed.is_loading() && !is_alone)?;
+    fn renewal_deadline(&self, session: &LeaseSession) -> Option<Instant> {
+        let is_only_node = self.shared.settings.ways.nodes.len() == 1;
+        let since =
+            session.unrenewed_since.filter(|_| session.is_loaded && !self.builder.is_loading() && !is_only_node)?;
         let has_lease = !self.shared.point.load().lease_left(clock::now()).is_zero();
-        Some(since + if has_lease { UNRENEWED } else { SILENCE })
+        Some(since + if has_lease { RENEWAL_TIMEOUT } else { IDLE_TIMEOUT })
     }
 
-    fn take(
+    fn handle(
         &mut self,
         session: &mut LeaseSession,
         message: Result<Option<FollowResponse>, Status>,
@@ -338,36 +339,38 @@ impl Upstream {
             Some(Message::Following(following)) => {
                 let before = self.shared.state.load().as_ref().map(|state| state.zookie.lineage);
                 if before.is_some_and(|lineage| lineage != following.lineage) {
-                    self.shared.begin_anew();
+                    self.shared.reset();
                     self.is_known = false;
                 }
-                self.feed.following(&following)?;
+                self.builder.following(&following)?;
                 let is_reached = |it: &mut NotReady| it.kind == NotReadyReason::Unreachable;
-                self.shared.trouble.send_if_modified(|trouble| trouble.take_if(is_reached).is_some());
-                if self.is_known && self.asking.can_register() {
+                self.shared.last_failure.send_if_modified(|last_failure| last_failure.take_if(is_reached).is_some());
+                if self.is_known && self.scope_request.can_register() {
                     session.register(&self.shared, self.predecessor);
                 }
             }
             Some(Message::Schema(schema)) => {
                 let index = schema.index;
-                self.feed.schema(schema)?;
-                if let Some(schemas) = self.feed.schemas() {
+                self.builder.schema(schema)?;
+                if let Some(schemas) = self.builder.schemas() {
                     self.pass_on(index, || BacklogMessage::Schema(schemas));
                 }
             }
-            Some(Message::Relationships(page)) => self.feed.relationships(page)?,
+            Some(Message::Relationships(page)) => self.builder.relationships(page)?,
             Some(Message::Loaded(loaded)) => {
-                if self.feed.is_loading() {
-                    (self.is_replaced, self.news) = (true, Vec::new());
+                if self.builder.is_loading() {
+                    self.is_replaced = true;
+                    self.for_followers = Vec::new();
                 }
-                let knew_suspensions = self.feed.suspended().is_some();
-                self.feed.loaded(&loaded)?;
-                if knew_suspensions && self.feed.suspended().is_none() {
+                let knew_suspensions = self.builder.suspended().is_some();
+                self.builder.loaded(&loaded)?;
+                if knew_suspensions && self.builder.suspended().is_none() {
                     // The followers must not believe any longer that they are told who is suspended.
-                    (self.is_replaced, self.news) = (true, Vec::new());
+                    self.is_replaced = true;
+                    self.for_followers = Vec::new();
                 }
-                if let Some(left_out) = self.asking.loaded(&self.shared.settings.questions) {
-                    return Err(StreamEnd::Partly(left_out));
+                if let Some(left_out) = self.scope_request.loaded(&self.shared.settings.questions) {
+                    return Err(StreamEnd::PartialScope(left_out));
                 }
                 let progress = Progress { index: loaded.index, time_ms: loaded.time_ms };
                 self.pass_on(loaded.index, || BacklogMessage::Progress(progress));
@@ -378,10 +381,10 @@ impl Upstream {
             }
             Some(Message::Changes(changes)) => {
                 self.pass_on(changes.index, || BacklogMessage::Changes(changes.clone()));
-                self.feed.changes(changes)?;
+                self.builder.changes(changes)?;
             }
             Some(Message::Progress(progress)) => {
-                self.feed.progress(&progress)?;
+                self.builder.progress(&progress)?;
                 self.pass_on(progress.index, || BacklogMessage::Progress(progress));
                 session.is_asked = true;
             }
@@ -393,32 +396,33 @@ impl Upstream {
             Some(Message::Fenced(fenced)) if fenced.discard => {
                 tracing::warn!(reason = %fenced.reason, "the data of this edge may be wrong");
                 self.shared.discard();
-                return Err(StreamEnd::Anew);
+                return Err(StreamEnd::Reload);
             }
             Some(Message::Fenced(fenced)) => {
                 tracing::warn!(reason = %fenced.reason, "the cluster has fenced this edge; it registers again");
                 self.shared.point.load().fenced();
-                self.shared.below.fenced();
+                self.shared.downstream.fenced();
                 session.is_registered = false;
                 session.register(&self.shared, self.predecessor);
             }
             Some(Message::Modes(modes)) => {
                 self.pass_on(modes.index, || BacklogMessage::Modes(modes.clone()));
-                self.feed.modes(modes)?;
+                self.builder.modes(modes)?;
             }
             Some(Message::Floors(floors)) => {
                 self.pass_on(floors.index, || BacklogMessage::Floors(floors.clone()));
-                self.feed.floors(floors)?;
+                self.builder.floors(floors)?;
             }
             Some(Message::Suspensions(suspensions)) => {
-                let knew_them = self.feed.suspended().is_some();
-                self.feed.suspensions(&suspensions)?;
-                let after = self.feed.suspended();
+                let knew_them = self.builder.suspended().is_some();
+                self.builder.suspensions(&suspensions)?;
+                let after = self.builder.suspended();
                 if suspensions.kind() == Kind::Change {
                     self.pass_on(suspensions.index, || BacklogMessage::Suspensions(suspensions, after));
-                } else if !knew_them && after.is_some() && !self.feed.is_loading() {
+                } else if !knew_them && after.is_some() && !self.builder.is_loading() {
                     // The followers know none either.
-                    (self.is_replaced, self.news) = (true, Vec::new());
+                    self.is_replaced = true;
+                    self.for_followers = Vec::new();
                 }
             }
             None => {}
@@ -427,9 +431,9 @@ impl Upstream {
     }
 
     /// Passes a message on to the followers, unless they will load everything again.
-    fn pass_on(&mut self, index: u64, news: impl FnOnce() -> BacklogMessage) {
-        if self.shared.settings.serves_edges && !self.is_replaced && !self.feed.is_loading() {
-            self.news.push((index, news()));
+    fn pass_on(&mut self, index: u64, message: impl FnOnce() -> BacklogMessage) {
+        if self.shared.settings.serves_edges && !self.is_replaced && !self.builder.is_loading() {
+            self.for_followers.push((index, message()));
         }
     }
 
@@ -443,19 +447,20 @@ impl Upstream {
                  and a cluster its newest feature level (`quorate cluster upgrade`)"
             );
         }
-        shared.agree(max_staleness);
-        shared.below.registered(registered.registered_at, lease);
+        shared.set_agreed_staleness(max_staleness);
+        shared.downstream.registered(registered.registered_at, lease);
         shared.point.load().registered(registered.registered_at, lease);
-        (self.predecessor, self.is_known) = (None, true);
-        self.asking.registered();
-        self.renewals = lease / RENEWALS;
+        self.predecessor = None;
+        self.is_known = true;
+        self.scope_request.registered();
+        self.renewal_interval = lease / RENEWALS_PER_LEASE;
         session.is_registered = true;
-        session.renew(shared, self.renewals);
+        session.renew(shared, self.renewal_interval);
     }
 
     fn granted(&mut self, granted: &LeaseGranted) {
         // The lease applies to the state after the received messages, so that state must be published first.
-        self.show();
+        self.publish_state();
         let shared = &self.shared;
         let point = self.shared.point.load();
         let now = clock::now();
@@ -463,7 +468,7 @@ impl Upstream {
             0 => point.granted(granted.number, now),
             ms => {
                 let lease = Duration::from_millis(ms.into());
-                self.renewals = lease / RENEWALS;
+                self.renewal_interval = lease / RENEWALS_PER_LEASE;
                 point.granted_for(granted.number, lease, now)
             }
         };
@@ -474,34 +479,38 @@ impl Upstream {
         }
         if granted.fresh_index > 0 {
             let fresh = FreshnessBound::new(granted.fresh_index, sent, Duration::from_millis(granted.age_ms));
-            shared.age.learn(fresh, point.newest());
+            shared.staleness.learn(fresh, point.newest());
         }
-        shared.trouble.send_replace(None);
+        shared.last_failure.send_replace(None);
         shared.changed.send_modify(|_| {});
     }
 
     /// Publishes the newest state, which answers come from then.
-    fn show(&mut self) {
+    fn publish_state(&mut self) {
         let shared = &self.shared;
         let is_older = |held: Revision, lineage: u64| {
             let shown = shared.state.load();
             shown.as_ref().is_some_and(|shown| shown.zookie.lineage == lineage && shown.revision() > held)
         };
         // The new source may be behind the previous one. Answers must never go back to an older state.
-        if self.feed.held().is_none_or(|(lineage, held)| is_older(held, lineage)) {
+        if self.builder.held().is_none_or(|(lineage, held)| is_older(held, lineage)) {
             return;
         }
-        let Some(state) = self.feed.state().map(Arc::new) else { return };
+        let Some(state) = self.builder.state().map(Arc::new) else { return };
         let index = state.revision().index();
         shared.state.store(Some(Arc::clone(&state)));
         shared.point.load().advance(index);
-        shared.age.reach(index);
+        shared.staleness.reach(index);
         if self.is_replaced {
-            shared.replaced();
+            shared.clear_discarded();
         }
         if shared.settings.serves_edges {
-            let news = std::mem::take(&mut self.news);
-            if self.is_replaced { shared.below.replace(state) } else { shared.below.tell(news, state) }
+            let for_followers = std::mem::take(&mut self.for_followers);
+            if self.is_replaced {
+                shared.downstream.replace(state)
+            } else {
+                shared.downstream.publish(for_followers, state)
+            }
         }
         self.is_replaced = false;
         shared.changed.send_replace(index);

@@ -105,8 +105,8 @@ impl Tokens {
     fn token<'h>(&self, original: &OriginalRequest<'h>) -> Result<&'h str, String> {
         let JwtSettings { header, cookie, .. } = &self.settings;
         match cookie {
-            Some(cookie) if !original.headers.contains_key(header) => of_cookie(cookie, original),
-            Some(_) | None => of_header(header, original.headers),
+            Some(cookie) if !original.headers.contains_key(header) => token_from_cookie(cookie, original),
+            Some(_) | None => token_from_header(header, original.headers),
         }
     }
 
@@ -128,13 +128,13 @@ impl Tokens {
         self.issuer().is_some_and(|keys| keys.current(now_s()).is_none())
     }
 
-    /// What to wait for before a request is judged: the fetch of the issuer's keys, if its token names a new one.
+    /// What to wait for before a request is decided: the fetch of the issuer's keys, if its token names a new one.
     pub fn pending(&self, original: &OriginalRequest<'_>) -> Option<impl Future<Output = ()> + Send + use<>> {
         self.issuer()?.fetch_for(&UnverifiedToken::read(self.token(original).ok()?)?)
     }
 }
 
-fn of_header<'h>(name: &HeaderName, headers: &'h HeaderMap) -> Result<&'h str, String> {
+fn token_from_header<'h>(name: &HeaderName, headers: &'h HeaderMap) -> Result<&'h str, String> {
     let text = single(headers, name)?;
     match text.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(token.trim()),
@@ -146,7 +146,7 @@ fn of_header<'h>(name: &HeaderName, headers: &'h HeaderMap) -> Result<&'h str, S
 // A token in a cookie. Browsers send cookies also with requests that pages of other sites make, so such a token counts only
 // where these can do nothing with it: they cannot read an answer, but they could change something, or open a websocket.
 
-fn of_cookie<'h>(name: &str, original: &OriginalRequest<'h>) -> Result<&'h str, String> {
+fn token_from_cookie<'h>(name: &str, original: &OriginalRequest<'h>) -> Result<&'h str, String> {
     let all = original.headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|b| *b == b';'));
     let mut found = all.filter_map(|cookie| {
         let (found, value) = std::str::from_utf8(cookie).ok()?.split_once('=')?;

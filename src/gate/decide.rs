@@ -43,7 +43,7 @@ pub trait Decide: Send + Sync {
     }
 
     /// Learns the verdict about a gateway's request, for the audit log.
-    fn judged(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
+    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
         let _ = original;
         let _ = verdict;
     }
@@ -102,8 +102,8 @@ impl<D: Decide> Decide for Arc<D> {
         D::fits(self, context)
     }
 
-    fn judged(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
-        D::judged(self, original, verdict);
+    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
+        D::record_verdict(self, original, verdict);
     }
 
     async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
@@ -262,14 +262,14 @@ impl std::error::Error for DecisionError {}
 
 impl From<Error> for DecisionError {
     fn from(error: Error) -> Self {
-        Self { cause: Cause::of(error.code), message: error.message, retry_after: error.retry_after }
+        Self { cause: Cause::from_code(error.code), message: error.message, retry_after: error.retry_after }
     }
 }
 
 impl Cause {
     /// The cause for an error's code.
     #[must_use]
-    pub fn of(code: ErrorCode) -> Self {
+    pub fn from_code(code: ErrorCode) -> Self {
         match code {
             ErrorCode::UnknownDefinition
             | ErrorCode::UnknownRelation
@@ -333,7 +333,7 @@ impl Cause {
     /// The cause for the status of a failed call: its code, and the reason in its details. The same as for the error that
     /// a node made the status from.
     #[must_use]
-    pub fn of_call(code: Code, reason: &str) -> Self {
+    pub fn from_status(code: Code, reason: &str) -> Self {
         match reason.strip_prefix("ERROR_REASON_").unwrap_or(reason) {
             "UNKNOWN_DEFINITION"
             | "UNKNOWN_RELATION_OR_PERMISSION"

@@ -122,13 +122,13 @@ pub fn router<D: Decide + 'static>(gate: Arc<Gate<D>>, origin: Origin) -> Router
 async fn answer<D: Decide>(gate: &Gate<D>, origin: Origin, request: &Parts) -> Response<Body> {
     let headers = &request.headers;
     let (original, verdict) = match origin.find(request) {
-        Ok(original) => (original, gate.judge(&original).await),
+        Ok(original) => (original, gate.decide(&original).await),
         // The gateway's configuration does not match this listener's.
         Err(why) => {
-            gate.misses(&why);
+            gate.warn_of_unclear_request(&why);
             let original = OriginalRequest { method: "", target: "", host: None, headers };
             let verdict = Verdict::Unavailable(why);
-            gate.decider().judged(&original, &verdict);
+            gate.decider().record_verdict(&original, &verdict);
             (original, verdict)
         }
     };

@@ -10,59 +10,59 @@ use quorate_core::model::{Decision, EnforcementMode, TypeName};
 
 use crate::claims::{Tokens, Trust};
 use crate::decide::{Answer, Cause, Decide, QuestionContext};
-use crate::id_encoding::question_of;
+use crate::id_encoding::encode_question;
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
 use crate::verdict::{Grant, OriginalRequest, Verdict};
 
 /// The default time limit for an answer. Some gateways have no limit of their own.
-pub const PATIENCE: Duration = Duration::from_millis(100);
+pub const DECISION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a request waits for the keys of an issuer.
-const KEYS_PATIENCE: Duration = Duration::from_secs(1);
+const KEY_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Decides about requests by rules and a decider.
 #[derive(Debug)]
 pub struct Gate<D> {
-    decide: D,
-    rulebook: Arc<ReloadableRules>,
-    patience: Duration,
+    decider: D,
+    rules: Arc<ReloadableRules>,
+    timeout: Duration,
     /// When the log was last told that a gateway leaves something out.
-    missed: Mutex<Option<Instant>>,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 impl<D: Decide> Gate<D> {
-    /// A gate with these `rules`. `trust` says who verifies tokens, and `patience` is the time limit for an answer.
-    pub fn new(decide: D, rules: Arc<Rules>, trust: Trust, patience: Duration) -> Result<Self, MappingError> {
-        Ok(Self::over(decide, Arc::new(ReloadableRules::fixed(rules, trust)?), patience))
+    /// A gate with these `rules`. `trust` says who verifies tokens, and `timeout` is the time limit for an answer.
+    pub fn new(decider: D, rules: Arc<Rules>, trust: Trust, timeout: Duration) -> Result<Self, MappingError> {
+        Ok(Self::with_reloadable_rules(decider, Arc::new(ReloadableRules::fixed(rules, trust)?), timeout))
     }
 
     /// The same with rules that can change while it runs.
-    pub fn over(decide: D, rulebook: Arc<ReloadableRules>, patience: Duration) -> Self {
-        Self { decide, rulebook, patience, missed: Mutex::new(None) }
+    pub fn with_reloadable_rules(decider: D, rules: Arc<ReloadableRules>, timeout: Duration) -> Self {
+        Self { decider, rules, timeout, last_warning: Mutex::new(None) }
     }
 
     /// The decider.
     pub fn decider(&self) -> &D {
-        &self.decide
+        &self.decider
     }
 
     /// Decides about a request.
-    pub async fn judge(&self, original: &OriginalRequest<'_>) -> Verdict {
+    pub async fn decide(&self, original: &OriginalRequest<'_>) -> Verdict {
         let original = &OriginalRequest { host: original.host.filter(|host| !host.is_empty()), ..*original };
         let verdict = self.verdict(original).await;
-        self.decide.judged(original, &verdict);
+        self.decider.record_verdict(original, &verdict);
         verdict
     }
 
     async fn verdict(&self, original: &OriginalRequest<'_>) -> Verdict {
-        let fetch = self.rulebook.current().tokens.pending(original);
+        let fetch = self.rules.current().tokens.pending(original);
         if let Some(fetch) = fetch {
             // After the timeout, the token is verified with the keys from before.
-            let _ = Box::pin(tokio::time::timeout(KEYS_PATIENCE, fetch)).await;
+            let _ = Box::pin(tokio::time::timeout(KEY_FETCH_TIMEOUT, fetch)).await;
         }
         let explained = {
-            let current = self.rulebook.current();
+            let current = self.rules.current();
             if let Some(alias) = alias(original.headers, current.rules.trusted_headers()) {
                 return Verdict::Denied(format!("the application could take the header {alias} for another one"));
             }
@@ -71,16 +71,16 @@ impl<D: Decide> Gate<D> {
         match self.mode(&explained) {
             EnforcementMode::Off => Verdict::Allowed(Grant::Elsewhere(None)),
             EnforcementMode::Shadow => {
-                let verdict = self.decided(explained.mapped, original).await;
+                let verdict = self.own_verdict(explained.mapped, original).await;
                 Verdict::Allowed(Grant::Elsewhere(Some(Box::new(verdict))))
             }
-            EnforcementMode::Enforce => self.decided(explained.mapped, original).await,
+            EnforcementMode::Enforce => self.own_verdict(explained.mapped, original).await,
         }
     }
 
     /// Logs what a gateway does not say about a request. One line a second is enough: clients can cause them.
-    pub(crate) fn misses(&self, why: &str) {
-        let mut last = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn warn_of_unclear_request(&self, why: &str) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1)) {
             *last = Some(Instant::now());
             tracing::warn!(why, "a gateway does not say which request it asks about");
@@ -91,40 +91,42 @@ impl<D: Decide> Gate<D> {
     fn mode(&self, explained: &Explained) -> EnforcementMode {
         match (&explained.mapped, &explained.resource_type) {
             (RuleResult::Open | RuleResult::Unclear(_), _) | (_, None) => EnforcementMode::Enforce,
-            (RuleResult::Question { item, .. }, Some(of)) => self.decide.mode(of, Some(&item.subject.object)),
-            (RuleResult::Anonymous(_) | RuleResult::Refused(_), Some(of)) => self.decide.mode(of, None),
+            (RuleResult::Question { item, .. }, Some(of)) => self.decider.mode(of, Some(&item.subject.object)),
+            (RuleResult::Anonymous(_) | RuleResult::Refused(_), Some(of)) => self.decider.mode(of, None),
         }
     }
 
     /// This system's own verdict.
-    async fn decided(&self, mapped: RuleResult, original: &OriginalRequest<'_>) -> Verdict {
+    async fn own_verdict(&self, mapped: RuleResult, original: &OriginalRequest<'_>) -> Verdict {
         let (item, freshness) = match mapped {
             RuleResult::Open => return Verdict::Allowed(Grant::Open),
             RuleResult::Refused(why) => return Verdict::Denied(why),
-            RuleResult::Anonymous(why) if self.rulebook.current().tokens.lacks_keys() => {
+            RuleResult::Anonymous(why) if self.rules.current().tokens.lacks_keys() => {
                 return Verdict::Unavailable(why);
             }
             RuleResult::Anonymous(why) => return Verdict::Anonymous(why),
             RuleResult::Unclear(why) => {
-                self.misses(&why);
+                self.warn_of_unclear_request(&why);
                 return Verdict::Unavailable(why);
             }
             RuleResult::Question { item, freshness } => (item, freshness),
         };
-        let item = match question_of(self.decide.language(), *item) {
+        let item = match encode_question(self.decider.language(), *item) {
             Ok(item) => Box::new(item),
             Err(error) => return Verdict::Denied(error.to_string()),
         };
         let asking = QuestionContext { freshness, headers: original.headers };
-        let answer = self.decide.check(CheckItem::clone(&item), &asking);
-        match tokio::time::timeout(self.patience, answer).await {
-            Err(_) => Verdict::Unavailable(format!("no answer within {:?}", self.patience)),
+        let answer = self.decider.check(CheckItem::clone(&item), &asking);
+        match tokio::time::timeout(self.timeout, answer).await {
+            Err(_) => Verdict::Unavailable(format!("no answer within {:?}", self.timeout)),
             Ok(Ok(Answer { decision, zookie })) => match decision {
                 Decision::Allowed => Verdict::Allowed(Grant::Answered { item, zookie }),
-                Decision::Denied => Verdict::Denied(format!("{} is denied", shown(&item))),
-                Decision::Conditional { missing } => {
-                    Verdict::Denied(format!("{}: a condition needs more values: {}", shown(&item), missing.join(", ")))
-                }
+                Decision::Denied => Verdict::Denied(format!("{} is denied", question_text(&item))),
+                Decision::Conditional { missing } => Verdict::Denied(format!(
+                    "{}: a condition needs more values: {}",
+                    question_text(&item),
+                    missing.join(", ")
+                )),
             },
             Ok(Err(unanswered)) => match unanswered.cause {
                 Cause::Unknown | Cause::Unfit | Cause::Malformed => Verdict::Denied(unanswered.message),
@@ -138,7 +140,7 @@ impl<D: Decide> Gate<D> {
 }
 
 /// A question as text.
-fn shown(CheckItem { resource, permission, subject, .. }: &CheckItem) -> String {
+fn question_text(CheckItem { resource, permission, subject, .. }: &CheckItem) -> String {
     format!("{resource}#{permission}@{subject}")
 }
 

@@ -21,7 +21,7 @@ pub fn from_id(id: &ObjectId) -> String {
 }
 
 /// Converts `text` to an id for a store of this language.
-pub(crate) fn to_id_of(language: Language, text: &str) -> Result<ObjectId, NameError> {
+pub(crate) fn to_id_in(language: Language, text: &str) -> Result<ObjectId, NameError> {
     match language {
         Language::Spicedb => to_id(text),
         Language::Openfga => ObjectId::of(language, text),
@@ -29,7 +29,7 @@ pub(crate) fn to_id_of(language: Language, text: &str) -> Result<ObjectId, NameE
 }
 
 /// Converts an id in a store of this language back to the original text.
-pub(crate) fn from_id_of(language: Language, id: &ObjectId) -> String {
+pub(crate) fn from_id_in(language: Language, id: &ObjectId) -> String {
     match language {
         Language::Spicedb => from_id(id),
         Language::Openfga => id.to_string(),
@@ -37,10 +37,10 @@ pub(crate) fn from_id_of(language: Language, id: &ObjectId) -> String {
 }
 
 /// Converts a question with ids from [`to_id`] for a store of this language.
-pub(crate) fn question_of(language: Language, mut item: CheckItem) -> Result<CheckItem, NameError> {
+pub(crate) fn encode_question(language: Language, mut item: CheckItem) -> Result<CheckItem, NameError> {
     if language != Language::Spicedb {
         for object in [&mut item.resource, &mut item.subject.object] {
-            object.object_id = to_id_of(language, &from_id(&object.object_id))?;
+            object.object_id = to_id_in(language, &from_id(&object.object_id))?;
         }
     }
     Ok(item)
@@ -51,7 +51,7 @@ fn escape(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut escaped = String::with_capacity(bytes.len());
     for (at, byte) in bytes.iter().enumerate() {
-        let stays = if *byte == b'=' { digits(&bytes[at + 1..]).is_none() } else { may_stand(*byte) };
+        let stays = if *byte == b'=' { digits(&bytes[at + 1..]).is_none() } else { needs_no_escape(*byte) };
         if stays {
             escaped.push(char::from(*byte));
         } else {
@@ -74,7 +74,7 @@ fn unescape(id: &str) -> Option<String> {
 }
 
 /// The bytes that an id may have besides `=`.
-fn may_stand(byte: u8) -> bool {
+fn needs_no_escape(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"/_|-+".contains(&byte)
 }
 
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn a_store_of_openfgas_models_has_ids_as_they_are() {
         for text in ["beth@the-smiths.com", "a=41", "Zoë"] {
-            let id = to_id_of(Language::Openfga, text).expect(text);
-            assert_eq!((id.as_str(), from_id_of(Language::Openfga, &id).as_str()), (text, text));
+            let id = to_id_in(Language::Openfga, text).expect(text);
+            assert_eq!((id.as_str(), from_id_in(Language::Openfga, &id).as_str()), (text, text));
         }
-        assert!(to_id_of(Language::Openfga, "a b").is_err());
+        assert!(to_id_in(Language::Openfga, "a b").is_err());
         let object = |id: &str| ObjectRef::new("user", id).expect("valid");
         let item = || CheckItem {
             resource: object("a=40b"),
@@ -137,9 +137,9 @@ mod tests {
             subject: SubjectRef::direct(object("beth=40the-smiths=2Ecom")),
             context: CaveatContext::new(),
         };
-        let asked = question_of(Language::Openfga, item()).expect("valid");
+        let asked = encode_question(Language::Openfga, item()).expect("valid");
         assert_eq!(format!("{} {}", asked.resource, asked.subject), "user:a@b user:beth@the-smiths.com");
-        assert_eq!(question_of(Language::Spicedb, item()), Ok(item()));
+        assert_eq!(encode_question(Language::Spicedb, item()), Ok(item()));
     }
 
     /// All texts of up to five of these characters, which are those that could cause a collision.

@@ -21,7 +21,7 @@ mod verdict;
 pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
 pub use envoy::ExtAuthz;
-pub use gate::{Explained, Gate, PATIENCE, explain};
+pub use gate::{DECISION_TIMEOUT, Explained, Gate, explain};
 pub use id_encoding::{from_id, to_id};
 pub use response::GRANTED;
 pub use verdict::{Grant, OriginalRequest, Verdict};

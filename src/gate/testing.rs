@@ -48,7 +48,7 @@ impl FixedDecider {
         self.silent.map_or(Ok(()), |cause| Err(DecisionError::new(cause, "told to say nothing")))
     }
 
-    fn judge(&self, item: &CheckItem) -> Result<Decision, DecisionError> {
+    fn evaluate(&self, item: &CheckItem) -> Result<Decision, DecisionError> {
         let text = text(item);
         self.asked.lock().push(text.clone());
         if item.resource.object_type.as_str() == "nothing" {
@@ -95,7 +95,7 @@ impl Decide for FixedDecider {
         match question.resource.object_id.as_str() {
             "slow" => std::future::pending().await,
             "fenced" => Err(DecisionError::unavailable("fenced")),
-            _ => Ok(Answer { decision: self.judge(&question)?, zookie: ZOOKIE.to_owned() }),
+            _ => Ok(Answer { decision: self.evaluate(&question)?, zookie: ZOOKIE.to_owned() }),
         }
     }
 
@@ -105,7 +105,7 @@ impl Decide for FixedDecider {
         asking: &QuestionContext<'_>,
     ) -> Result<Answers, DecisionError> {
         self.begin(asking).await?;
-        let decisions = questions.iter().map(|question| self.judge(question)).collect();
+        let decisions = questions.iter().map(|question| self.evaluate(question)).collect();
         Ok(Answers { decisions, zookie: ZOOKIE.to_owned() })
     }
 
@@ -122,9 +122,9 @@ impl Decide for FixedDecider {
         let ids = self.allowed.iter().filter_map(|fact| fact.strip_suffix(end.as_str())?.strip_prefix(begin.as_str()));
         let after = page.token.and_then(|token| token.parse().ok()).unwrap_or(0);
         let mut ids: Vec<ObjectId> = ids.skip(after).map(|id| ObjectId::kept(id).expect("valid")).collect();
-        let most = page.limit.unwrap_or(usize::MAX);
-        let next = (ids.len() > most).then(|| (after + most).to_string());
-        ids.truncate(most);
+        let limit = page.limit.unwrap_or(usize::MAX);
+        let next = (ids.len() > limit).then(|| (after + limit).to_string());
+        ids.truncate(limit);
         Ok(FoundObjects { ids, everybody_but: None, next, zookie: ZOOKIE.to_owned() })
     }
 

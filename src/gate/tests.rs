@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 use crate::claims::Trust;
 use crate::decide::{Cause, Freshness};
 use crate::forward_auth::{Origin, router};
-use crate::gate::{Gate, PATIENCE};
+use crate::gate::{DECISION_TIMEOUT, Gate};
 use crate::response::granted;
 use crate::rules::{MappingError, RuleWarningKind, Rules};
 use crate::testing::{FixedDecider, ZOOKIE, headers, text};
@@ -45,22 +45,22 @@ fn gate(decide: FixedDecider) -> Gate<FixedDecider> {
     Gate::new(decide, rules, Trust::Verify, Duration::from_millis(20)).expect("no token is needed")
 }
 
-async fn judge(gate: &Gate<FixedDecider>, request: &str, given: &[(&str, &str)]) -> Verdict {
+async fn decide(gate: &Gate<FixedDecider>, request: &str, given: &[(&str, &str)]) -> Verdict {
     let (method, target) = request.split_once(' ').expect("a method and a target");
     let headers = headers(given);
     let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
-    gate.judge(&OriginalRequest { method, target, host, headers: &headers }).await
+    gate.decide(&OriginalRequest { method, target, host, headers: &headers }).await
 }
 
 #[tokio::test]
 async fn only_an_allow_lets_a_request_pass() {
     let ann = [("x-user", "ann")];
-    let told = gate(FixedDecider::allowing(&["order:7#view@user:ann"]));
-    let Verdict::Allowed(Grant::Answered { item, zookie }) = judge(&told, "GET /orders/7?x=1", &ann).await else {
+    let fixed = gate(FixedDecider::allowing(&["order:7#view@user:ann"]));
+    let Verdict::Allowed(Grant::Answered { item, zookie }) = decide(&fixed, "GET /orders/7?x=1", &ann).await else {
         panic!("it is allowed")
     };
     assert_eq!((text(&item).as_str(), zookie.as_str()), ("order:7#view@user:ann", ZOOKIE));
-    assert_eq!(judge(&told, "GET /health", &[]).await, Verdict::Allowed(Grant::Open));
+    assert_eq!(decide(&fixed, "GET /health", &[]).await, Verdict::Allowed(Grant::Open));
     for (request, why) in [
         ("PUT /orders/7", "order:7#edit@user:ann"),
         ("DELETE /orders/7", "GET, PUT"),
@@ -69,40 +69,39 @@ async fn only_an_allow_lets_a_request_pass() {
         ("GET /orders/7/", "this path"),
         ("get /orders/7", "GET, PUT"),
     ] {
-        let verdict = judge(&told, request, &ann).await;
+        let verdict = decide(&fixed, request, &ann).await;
         assert!(matches!(&verdict, Verdict::Denied(said) if said.contains(why)), "{request}: {verdict:?}");
     }
     for given in [&[][..], &[("x-user", "")], &[("x-user", "ann"), ("x-user", "bob")]] {
-        assert!(matches!(judge(&told, "GET /orders/7", given).await, Verdict::Anonymous(_)), "{given:?}");
+        assert!(matches!(decide(&fixed, "GET /orders/7", given).await, Verdict::Anonymous(_)), "{given:?}");
     }
-    assert_eq!(*told_asked(&told), ["order:7#view@user:ann", "order:7#edit@user:ann", "order:8#view@user:ann"]);
+    assert_eq!(*told_asked(&fixed), ["order:7#view@user:ann", "order:7#edit@user:ann", "order:8#view@user:ann"]);
     for cause in [Cause::Unavailable, Cause::Busy, Cause::Forbidden, Cause::Unauthenticated, Cause::NoStore] {
         let silent = gate(FixedDecider::silent(cause));
-        assert!(matches!(judge(&silent, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "{cause:?}");
+        assert!(matches!(decide(&silent, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "{cause:?}");
     }
     assert!(matches!(
-        judge(&gate(FixedDecider::silent(Cause::Unknown)), "GET /orders/7", &ann).await,
+        decide(&gate(FixedDecider::silent(Cause::Unknown)), "GET /orders/7", &ann).await,
         Verdict::Denied(_)
     ));
     let late = gate(FixedDecider { hangs: true, ..FixedDecider::default() });
-    assert!(matches!(judge(&late, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "nobody waits for ever");
-    assert!(PATIENCE <= Duration::from_secs(1));
+    assert!(matches!(decide(&late, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "nobody waits for ever");
+    assert!(DECISION_TIMEOUT <= Duration::from_secs(1));
 }
 
 #[tokio::test]
 async fn while_another_system_decides_nothing_is_held_back_that_it_may_allow() {
     let ann = [("x-user", "ann")];
-    let decision = async |told: FixedDecider, request: &str, given: &[(&str, &str)]| match judge(
-        &gate(told),
-        request,
-        given,
-    )
-    .await
-    {
-        Verdict::Allowed(grant) => granted(&grant).next().expect("the decision").1.to_str().expect("text").to_owned(),
-        Verdict::Denied(_) | Verdict::Anonymous(_) | Verdict::Unavailable(_) => "refused".to_owned(),
-    };
-    let shadow = |told: FixedDecider| FixedDecider { mode: Some(EnforcementMode::Shadow), ..told };
+    let decision =
+        async |fixed: FixedDecider, request: &str, given: &[(&str, &str)]| match decide(&gate(fixed), request, given)
+            .await
+        {
+            Verdict::Allowed(grant) => {
+                granted(&grant).next().expect("the decision").1.to_str().expect("text").to_owned()
+            }
+            Verdict::Denied(_) | Verdict::Anonymous(_) | Verdict::Unavailable(_) => "refused".to_owned(),
+        };
+    let shadow = |fixed: FixedDecider| FixedDecider { mode: Some(EnforcementMode::Shadow), ..fixed };
     let allowing = || FixedDecider::allowing(&["order:7#view@user:ann"]);
     assert_eq!(decision(shadow(allowing()), "GET /orders/7", &ann).await, "shadow-allowed");
     assert_eq!(decision(shadow(allowing()), "GET /orders/8", &ann).await, "shadow-denied");
@@ -127,23 +126,23 @@ fn told_asked(gate: &Gate<FixedDecider>) -> parking_lot::MutexGuard<'_, Vec<Stri
 
 #[tokio::test]
 async fn content_brings_the_state_that_its_answer_must_know() {
-    let told = gate(FixedDecider::default());
+    let fixed = gate(FixedDecider::default());
     for (given, expected) in [
         (&[("x-user", "ann")][..], Freshness::Fast),
         (&[("x-user", "ann"), ("x-content", "abc")], Freshness::AtLeast("abc".to_owned())),
     ] {
-        judge(&told, "GET /notes/1", given).await;
-        assert_eq!(told.decider().freshness.lock().take(), Some(expected));
+        decide(&fixed, "GET /notes/1", given).await;
+        assert_eq!(fixed.decider().freshness.lock().take(), Some(expected));
     }
 }
 
 #[tokio::test]
 async fn a_gateway_is_answered_in_codes_and_headers() {
-    let told = Arc::new(gate(FixedDecider::allowing(&["order:7#view@user:ann"])));
+    let fixed = Arc::new(gate(FixedDecider::allowing(&["order:7#view@user:ann"])));
     let ask = async |origin: Origin, path: &str, given: &[(&str, &str)]| {
         let mut request = Request::builder().uri(path).body(axum::body::Body::empty()).expect("a request");
         *request.headers_mut() = headers(given);
-        let response = router(Arc::clone(&told), origin).oneshot(request).await.expect("it never fails");
+        let response = router(Arc::clone(&fixed), origin).oneshot(request).await.expect("it never fails");
         let (parts, body) = response.into_parts();
         assert_eq!(parts.headers["cache-control"], "no-store");
         let decision = parts.headers.get("x-quorate-decision").map(|value| value.to_str().expect("text").to_owned());
@@ -180,10 +179,11 @@ fn the_example_in_the_documentation_does_what_it_says() {
     let rules =
         Rules::read("rules.toml", include_str!("../../docs/examples/gateways/rules.toml")).expect("all its tests pass");
     // Readers of the example must supply the key file that it names.
-    let missing =
-        Gate::new(FixedDecider::default(), Arc::new(rules.clone()), Trust::Verify, PATIENCE).expect_err("no keys");
+    let missing = Gate::new(FixedDecider::default(), Arc::new(rules.clone()), Trust::Verify, DECISION_TIMEOUT)
+        .expect_err("no keys");
     assert!(missing.message.contains("jwks.json"), "{missing}");
-    Gate::new(FixedDecider::default(), Arc::new(rules), Trust::Gateway, PATIENCE).expect("the gateway has them");
+    Gate::new(FixedDecider::default(), Arc::new(rules), Trust::Gateway, DECISION_TIMEOUT)
+        .expect("the gateway has them");
 }
 
 #[test]
@@ -207,25 +207,25 @@ async fn a_token_says_who_asks() {
         Rules::read(&file, &format!("{jwt}\n{rule}")).map(Arc::new).expect("valid")
     };
     let token = format!("Bearer {}", include_str!("../tokens/samples/rs256.jwt"));
-    let judge = async |rules, trust, token: &str| {
-        let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, trust, PATIENCE)
+    let decide = async |rules, trust, token: &str| {
+        let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, trust, DECISION_TIMEOUT)
             .expect("it has keys");
-        judge(&gate, "GET /", &[("authorization", token)]).await
+        decide(&gate, "GET /", &[("authorization", token)]).await
     };
     let keys = rules("[jwt]\nkeys = \"keys.pem\"\naudience = \"site\"");
     let forged = token.replace("eyJzdWIiOiJhbm4i", "eyJzdWIiOiJib2Ii");
     assert_ne!(forged, token);
-    assert!(matches!(judge(Arc::clone(&keys), Trust::Verify, &token).await, Verdict::Allowed(_)));
+    assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, &token).await, Verdict::Allowed(_)));
     for bad in [forged.as_str(), "Bearer x", "Basic YTpi", ""] {
-        assert!(matches!(judge(Arc::clone(&keys), Trust::Verify, bad).await, Verdict::Anonymous(_)), "{bad}");
+        assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, bad).await, Verdict::Anonymous(_)), "{bad}");
     }
     // A token that the gateway verified is trusted; without keys, no other token is.
-    assert!(matches!(judge(rules(""), Trust::Gateway, &token).await, Verdict::Allowed(_)));
-    let refused = Gate::new(FixedDecider::default(), rules(""), Trust::Verify, PATIENCE).expect_err("no keys");
+    assert!(matches!(decide(rules(""), Trust::Gateway, &token).await, Verdict::Allowed(_)));
+    let refused = Gate::new(FixedDecider::default(), rules(""), Trust::Verify, DECISION_TIMEOUT).expect_err("no keys");
     assert_eq!(refused.place, Some((2, 1)), "{refused}");
     let address = rules("[jwt]\nkeys = \"https://id.example/jwks\"");
     let refused =
-        Gate::new(FixedDecider::default(), address, Trust::Verify, PATIENCE).expect_err("nobody fetches keys");
+        Gate::new(FixedDecider::default(), address, Trust::Verify, DECISION_TIMEOUT).expect_err("nobody fetches keys");
     assert!(refused.message.contains("must be a file"), "{refused}");
 }
 
@@ -290,12 +290,12 @@ expect = "Document:7#can-view@Team:eng#Member"
     let rules = Arc::new(Rules::read("map.toml", TEXT).expect("its test passes"));
     let permission = rules.actions().permission(Language::Openfga, "read").expect("it is listed");
     assert_eq!(permission.as_str(), "can-view");
-    let told = FixedDecider {
+    let fixed = FixedDecider {
         is_openfga: true,
         ..FixedDecider::allowing(&["Document:7#can-view@Team:eng@example.org#Member"])
     };
-    let gate = Gate::new(told, rules, Trust::Verify, PATIENCE).expect("no token is needed");
-    let verdict = judge(&gate, "GET /documents/7", &[("x-team", "eng@example.org")]).await;
+    let gate = Gate::new(fixed, rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
+    let verdict = decide(&gate, "GET /documents/7", &[("x-team", "eng@example.org")]).await;
     assert!(matches!(verdict, Verdict::Allowed(Grant::Answered { .. })), "{verdict:?}");
 }
 
@@ -397,7 +397,7 @@ subject = "person:a#member"
 
 #[tokio::test]
 async fn a_header_that_applications_read_as_another_one_is_refused() {
-    let told = gate(FixedDecider::allowing(&["order:7#view@user:ann"]));
+    let fixed = gate(FixedDecider::allowing(&["order:7#view@user:ann"]));
     for (name, passes) in [
         ("x_quorate_subject", false),
         ("x.quorate-zookie", false),
@@ -405,13 +405,13 @@ async fn a_header_that_applications_read_as_another_one_is_refused() {
         ("x_request_id", true),
         ("x-quorate-subject", true),
     ] {
-        let verdict = judge(&told, "GET /orders/7", &[("x-user", "ann"), (name, "bob")]).await;
+        let verdict = decide(&fixed, "GET /orders/7", &[("x-user", "ann"), (name, "bob")]).await;
         assert_eq!(matches!(verdict, Verdict::Allowed(_)), passes, "{name}: {verdict:?}");
     }
     let rules = RULES.replace("subject =", "trusted_headers = [\"x-user\"]\nsubject =");
     let rules = Arc::new(Rules::read("rules.toml", &rules).expect("valid"));
-    let strict = Gate::new(FixedDecider::allowing(&["order:7#view@user:ann"]), rules, Trust::Verify, PATIENCE);
-    let verdict = judge(&strict.expect("valid"), "GET /orders/7", &[("x-user", "ann"), ("x_user", "bob")]).await;
+    let strict = Gate::new(FixedDecider::allowing(&["order:7#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
+    let verdict = decide(&strict.expect("valid"), "GET /orders/7", &[("x-user", "ann"), ("x_user", "bob")]).await;
     assert!(matches!(verdict, Verdict::Denied(_)), "{verdict:?}");
 }
 
@@ -441,13 +441,13 @@ headers = { host = "example.com" }
 expect = "open"
 "#;
     let rules = Arc::new(Rules::read("map.toml", TEXT).expect("its tests pass"));
-    let gate = Gate::new(FixedDecider::default(), rules, Trust::Verify, PATIENCE).expect("no token is needed");
+    let gate = Gate::new(FixedDecider::default(), rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
     // If nobody says which host it is, the next rule must not decide.
     for host in [&[][..], &[("host", "")]] {
-        let verdict = judge(&gate, "GET /orders/7", host).await;
+        let verdict = decide(&gate, "GET /orders/7", host).await;
         assert!(matches!(verdict, Verdict::Unavailable(_)), "{verdict:?}");
     }
-    assert_eq!(judge(&gate, "GET /other", &[]).await, Verdict::Allowed(Grant::Open));
+    assert_eq!(decide(&gate, "GET /other", &[]).await, Verdict::Allowed(Grant::Open));
     let twice = TEXT.replace("/orders/{id}\"\nresource", "/orders/{tenant}\"\nresource");
     assert!(Rules::read("map.toml", &twice).expect_err("two of one name").message.contains("{tenant}"));
 }
@@ -460,7 +460,7 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
     let text = "subject = \"user:{jwt:sub}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\n\
                 [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n";
     let rules = Arc::new(Rules::read(&folder.path().join("rules.toml").display().to_string(), text).expect("valid"));
-    let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, Trust::Verify, PATIENCE);
+    let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
     let gate = gate.expect("it has keys");
     let token = signer.token(&serde_json::json!({ "sub": "ann" }));
     let cookie = format!("a=b; token={token}");
@@ -489,7 +489,7 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
         ("POST /", &[("cookie", &cookie), ("origin", "https://shop.example.com")], false),
         ("OPTIONS /", &[("cookie", &cookie), host], false),
     ] {
-        let verdict = judge(&gate, request, given).await;
+        let verdict = decide(&gate, request, given).await;
         assert_eq!(matches!(verdict, Verdict::Allowed(_)), passes, "{request} {given:?}: {verdict:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Facts about a call that only inner layers know, and that the edge reports: in metrics, traces and the audit log.
+//! Facts about a call that only inner layers know, and that the outermost ones report: in metrics, traces and the audit log.
 //!
 //! Each call has one set of notes, which belongs to the task that serves it. Where nobody reads notes, in a simulation
 //! or in a task of the node's own, none are taken. A leaf: must not know which calls exist, nor who reads the notes.
@@ -73,7 +73,7 @@ tokio::task_local! {
 
 /// Runs `call` with notes of its own. Returns its answer and the consistency noted meanwhile.
 pub fn with_notes<F: Future>(call: F) -> impl Future<Output = (F::Output, &'static str)> {
-    // No async blocks: each would take twice the room of `call`, and move it once more.
+    // No async blocks: each would double the size of `call`, and move it once more.
     let noted = call.map(|answer| (answer, NOTES.with(|notes| notes.borrow().consistency)));
     NOTES.scope(RefCell::new(RequestAttributes::NONE), noted)
 }

@@ -49,7 +49,7 @@ struct OpenRecord {
     caller: Caller,
     /// The notes about the call, if it was served and its answer is still being sent.
     served: Option<RequestAttributes>,
-    place: Option<QueueSlot>,
+    slot: Option<QueueSlot>,
     is_over: bool,
 }
 
@@ -74,7 +74,7 @@ impl Recorder {
     pub(crate) fn refuse(&self, caller: impl FnOnce() -> Caller, status: &Status) {
         let Some(inner) = &self.0 else { return };
         inner.audit_log.write_refused(|| {
-            let ending = CallOutcome::of(status.clone().into_http::<()>().headers(), true);
+            let ending = CallOutcome::from_headers(status.clone().into_http::<()>().headers(), true);
             line(inner, Kind::Refused, caller(), RequestAttributes::NONE, ending)
         });
     }
@@ -88,20 +88,20 @@ impl Recorder {
         call: impl Future<Output = Result<Response<Body>, E>>,
     ) -> Result<Response<Body>, E> {
         let Some(inner) = self.0.clone() else { return call.await };
-        let place = match kind {
+        let slot = match kind {
             Kind::Change => match inner.audit_log.place().await {
-                Ok(place) => place,
+                Ok(slot) => slot,
                 Err(AuditWriteFailed) => return Ok(refuse_unrecorded(&inner, caller)),
             },
             Kind::Read | Kind::Refused => None,
         };
         begin_record(inner.audit_log.policy());
-        let open = OpenRecord { inner, kind, caller, served: None, place, is_over: false };
+        let open = OpenRecord { inner, kind, caller, served: None, slot, is_over: false };
         let response = call.await?;
         if method.kind == CallKind::Reports && !has_ended(response.headers()) {
             return Ok(open.follow(response));
         }
-        let ending = CallOutcome::of(response.headers(), method.is_plain());
+        let ending = CallOutcome::from_headers(response.headers(), method.is_plain());
         match open.end(ending.clone()).await {
             Err(AuditWriteFailed) if matches!(ending.outcome, Outcome::Done | Outcome::Partly) => {
                 Ok(unrecorded_effect())
@@ -148,7 +148,7 @@ fn with_parts(mut first: Line, parts: Vec<(u64, RequestSummary)>) -> Vec<Line> {
 
 /// The result of a call whose key is bound to other types or stores, which only its message could tell.
 fn refusal_of_key(headers: &HeaderMap) -> Option<CallOutcome> {
-    let ending = has_ended(headers).then(|| CallOutcome::of(headers, true));
+    let ending = has_ended(headers).then(|| CallOutcome::from_headers(headers, true));
     ending.filter(|ending| ending.reason.as_deref() == Some("SCOPE_MISSING"))
 }
 
@@ -177,8 +177,8 @@ async fn record_checks<E>(
     let mut notes = to_record();
     let Some(decisions) = notes.decisions.take() else { return Ok(response) };
     let is_required = decisions.is_required();
-    let of_call = || line(inner, Kind::Read, caller(), notes, CallOutcome::of(response.headers(), true));
-    let lines = inner.audit_log.lines_of(*decisions, of_call);
+    let call_line = || line(inner, Kind::Read, caller(), notes, CallOutcome::from_headers(response.headers(), true));
+    let lines = inner.audit_log.lines_of(*decisions, call_line);
     if !is_required {
         inner.audit_log.write_later(None, &lines);
     } else if Box::pin(inner.audit_log.write_checks(&lines)).await.is_err() {
@@ -194,7 +194,7 @@ fn refuse_unrecorded(inner: &Inner, caller: Caller) -> Response<Body> {
                            log; try another node";
     let status = to_status(Error::new(ErrorCode::Unavailable, MESSAGE).with_effect(Effect::None));
     let response = status.into_http();
-    let ending = CallOutcome::of(response.headers(), true);
+    let ending = CallOutcome::from_headers(response.headers(), true);
     inner.audit_log.write_later(None, &[line(inner, Kind::Change, caller, RequestAttributes::NONE, ending)]);
     response
 }
@@ -219,11 +219,11 @@ impl OpenRecord {
         self.is_over = true;
         let lines = self.lines(ending);
         let audit_log = Arc::clone(&self.inner.audit_log);
-        let place = self.place.take();
+        let slot = self.slot.take();
         match self.kind {
-            Kind::Change => audit_log.write(place, &lines).await,
+            Kind::Change => audit_log.write(slot, &lines).await,
             Kind::Read | Kind::Refused => {
-                audit_log.write_later(place, &lines);
+                audit_log.write_later(slot, &lines);
                 Ok(())
             }
         }
@@ -252,8 +252,8 @@ impl OpenRecord {
 
     fn end_with(mut self, trailers: &HeaderMap) {
         self.is_over = true;
-        let lines = self.lines(CallOutcome::of(trailers, false));
-        self.inner.audit_log.write_later(self.place.take(), &lines);
+        let lines = self.lines(CallOutcome::from_headers(trailers, false));
+        self.inner.audit_log.write_later(self.slot.take(), &lines);
     }
 }
 
@@ -262,7 +262,7 @@ impl Drop for OpenRecord {
     fn drop(&mut self) {
         if !self.is_over && self.kind == Kind::Change {
             let lines = self.lines(CallOutcome::abandoned());
-            self.inner.audit_log.write_later(self.place.take(), &lines);
+            self.inner.audit_log.write_later(self.slot.take(), &lines);
         }
     }
 }
@@ -285,7 +285,7 @@ impl CallOutcome {
 
     /// Reads the result from the trailers, or from the headers of an answer without a body. `is_plain` means that a
     /// failed call had no effect unless its error says otherwise.
-    pub(super) fn of(headers: &HeaderMap, is_plain: bool) -> Self {
+    pub(super) fn from_headers(headers: &HeaderMap, is_plain: bool) -> Self {
         let status = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
         let Some(status) = status else { return Self { outcome: Outcome::Done, code: "OK", reason: None } };
         let details = status.get_details_error_info();
@@ -316,7 +316,7 @@ pub(crate) fn caller(
     method: Option<&Method>,
     key: Option<&str>,
 ) -> Caller {
-    Origin::of(extensions, headers).caller(method, key)
+    Origin::from_request(extensions, headers).caller(method, key)
 }
 
 /// `caller` as the holder of `token`, if there is one.
@@ -338,7 +338,7 @@ struct Origin {
 }
 
 impl Origin {
-    fn of(extensions: &Extensions, headers: &HeaderMap) -> Self {
+    fn from_request(extensions: &Extensions, headers: &HeaderMap) -> Self {
         let by_gateway = extensions.get::<PeerAddress>().map(|peer| peer.0);
         Self {
             request_id: headers.get(REQUEST_ID).cloned(),
@@ -378,7 +378,7 @@ impl<In> Middleware<In> for Recorder {
         let (method, key) = called.map_or((None, None), |called| (called.method, called.key.clone()));
         if let (Some(inner), Some(checks)) = (&self.0, method.and_then(|method| method.checks)) {
             let inner = Arc::clone(inner);
-            let origin = Origin::of(request.extensions(), request.headers());
+            let origin = Origin::from_request(request.extensions(), request.headers());
             let call = call(request);
             return Box::pin(async move {
                 key.iter().for_each(note_key);
@@ -390,11 +390,9 @@ impl<In> Middleware<In> for Recorder {
             let caller = caller(request.extensions(), request.headers(), Some(method), key.as_deref());
             Some((kind, method, caller, self.clone()))
         });
-        let unsampled = self
-            .0
-            .as_ref()
-            .filter(|_| recorded.is_none())
-            .map(|inner| (Arc::clone(inner), Origin::of(request.extensions(), request.headers()), key.clone()));
+        let unsampled = self.0.as_ref().filter(|_| recorded.is_none()).map(|inner| {
+            (Arc::clone(inner), Origin::from_request(request.extensions(), request.headers()), key.clone())
+        });
         // The call does nothing before it is polled. If it must be recorded but cannot be, it is never polled.
         let call = call(request);
         let note = move || {
@@ -537,7 +535,7 @@ mod tests {
     fn an_outcome_is_what_the_client_was_told() {
         let of = |error: Error, is_plain| {
             let headers = to_status(error).into_http::<()>().headers().clone();
-            CallOutcome::of(&headers, is_plain)
+            CallOutcome::from_headers(&headers, is_plain)
         };
         let cases = [
             (ErrorCode::PreconditionFailed, true, Outcome::Refused),
@@ -562,6 +560,6 @@ mod tests {
             reason: Some("ERROR_REASON_ATTEMPT_TO_RECREATE_RELATIONSHIP".to_owned()),
         };
         assert_eq!(of(stopped.with_effect(Effect::Partial), true), partly);
-        assert_eq!(CallOutcome::of(&HeaderMap::new(), true).outcome, Outcome::Done);
+        assert_eq!(CallOutcome::from_headers(&HeaderMap::new(), true).outcome, Outcome::Done);
     }
 }

@@ -9,18 +9,18 @@ use super::*;
 use crate::testing::{LINEAGE, RELATIONS, SCHEMA, following, loaded, page, question, schema};
 
 fn fed(tuples: &[&str]) -> StateBuilder {
-    let mut feed = StateBuilder::default();
+    let mut builder = StateBuilder::default();
     for message in [following(false), schema(5, SCHEMA, &RELATIONS, true), page(3, tuples), loaded(5)] {
-        take(&mut feed, message).expect("in order");
+        apply(&mut builder, message).expect("in order");
     }
-    feed
+    builder
 }
 
 #[test]
 fn a_copy_is_what_was_held_and_its_owners_alone() {
     let home = tempfile::tempdir().expect("a folder");
     let path = home.path().join("edge");
-    let folder = DiskCopy::take(&path, 11, false).expect("it is new");
+    let folder = DiskCopy::lock(&path, 11, false).expect("it is new");
     let questions = ["document#view".parse().expect("valid")];
     let head = CopyHeader { store: "", questions: &questions };
     assert!(folder.read(&head).expect("readable").is_none(), "there is none");
@@ -35,9 +35,9 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
     }
     assert_eq!(fs::metadata(&path).expect("it is there").permissions().mode() & 0o777, 0o700);
 
-    let mut feed = folder.read(&head).expect("readable").expect("a copy");
-    assert_eq!(feed.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 5)));
-    let copy = feed.state().expect("whole");
+    let mut builder = folder.read(&head).expect("readable").expect("a copy");
+    assert_eq!(builder.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 5)));
+    let copy = builder.state().expect("whole");
     assert_eq!((copy.size.relationships, copy.time), (1_202, state.time));
     let decide = |text: &str| copy.check(&question(text), &Budget::default()).expect("an answer");
     assert_eq!(decide("document:d1199#view@user:tom"), Decision::Allowed);
@@ -52,7 +52,7 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
 #[test]
 fn a_damaged_copy_is_none() {
     let home = tempfile::tempdir().expect("a folder");
-    let folder = DiskCopy::take(home.path(), 11, false).expect("it is free");
+    let folder = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     let head = CopyHeader { store: "", questions: &[] };
     folder.write(&head, &fed(&["document:a#viewer@user:tom"]).state().expect("whole")).expect("writable");
     let good = fs::read(home.path().join(COPY)).expect("it is there");
@@ -71,29 +71,29 @@ fn a_damaged_copy_is_none() {
 #[test]
 fn a_folder_has_one_edge_which_knows_who_was_before() {
     let home = tempfile::tempdir().expect("a folder");
-    let first = DiskCopy::take(home.path(), 11, false).expect("it is free");
+    let first = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     assert_eq!(first.predecessor, None);
-    let error = DiskCopy::take(home.path(), 12, false).expect_err("it is in use");
+    let error = DiskCopy::lock(home.path(), 12, false).expect_err("it is in use");
     assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
     drop(first);
-    assert_eq!(DiskCopy::take(home.path(), 13, true).expect("it is free").predecessor, Some(11));
-    let after = DiskCopy::take(home.path(), 14, false).expect("it is free");
+    assert_eq!(DiskCopy::lock(home.path(), 13, true).expect("it is free").predecessor, Some(11));
+    let after = DiskCopy::lock(home.path(), 14, false).expect("it is free");
     assert_eq!(after.predecessor, None, "others may still have leases of the one before");
 }
 
 #[test]
 fn a_copy_has_a_date_where_it_may_answer() {
     let home = tempfile::tempdir().expect("a folder");
-    let folder = DiskCopy::take(home.path(), 11, false).expect("it is free");
-    assert_eq!(folder.date(), None);
+    let folder = DiskCopy::lock(home.path(), 11, false).expect("it is free");
+    assert_eq!(folder.read_age(), None);
     let as_of = UNIX_EPOCH + Duration::from_millis(1_700_000_000_123);
-    let dated = CopyAge { lineage: u64::MAX, index: 5, as_of, max_staleness: Duration::from_secs(60) };
-    folder.put_date(Some(dated)).expect("writable");
-    assert_eq!(folder.date(), Some(dated));
+    let copy_age = CopyAge { lineage: u64::MAX, index: 5, as_of, max_staleness: Duration::from_secs(60) };
+    folder.write_age(Some(copy_age)).expect("writable");
+    assert_eq!(folder.read_age(), Some(copy_age));
     fs::write(home.path().join(AGE), "7 5 17").expect("writable");
-    assert_eq!(folder.date(), None, "half of one is none");
+    assert_eq!(folder.read_age(), None, "half of one is none");
     for _ in 0..2 {
-        folder.put_date(None).expect("removable");
+        folder.write_age(None).expect("removable");
     }
     assert!(!home.path().join(AGE).exists());
 }

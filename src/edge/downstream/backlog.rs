@@ -13,7 +13,7 @@ use crate::state::{Schemas, SentSuspensions, State};
 
 /// The most stored changes of relationships, counting one more for each message. A reader that is further behind loads
 /// everything again.
-const KEPT: usize = 100_000;
+const MAX_WEIGHT: usize = 100_000;
 
 /// A message that this edge received.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(super) struct BacklogPosition(u64);
 pub(super) struct Backlog {
     state: Option<Arc<State>>,
     /// The messages with their indexes, in order.
-    kept: VecDeque<(u64, Arc<BacklogMessage>)>,
+    entries: VecDeque<(u64, Arc<BacklogMessage>)>,
     /// The position of the first stored message.
     first: u64,
     weight: usize,
@@ -58,22 +58,23 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Adds `news`, which resulted in `state`.
-    pub(super) fn add(&mut self, news: Vec<(u64, BacklogMessage)>, state: Arc<State>) {
+    /// Adds `messages`, which resulted in `state`.
+    pub(super) fn add(&mut self, messages: Vec<(u64, BacklogMessage)>, state: Arc<State>) {
         if self.state.is_none() {
             return self.replace(state);
         }
-        for (index, news) in news {
+        for (index, message) in messages {
             // Messages about settings may have an older index.
-            let index = index.max(self.kept.back().map_or(self.from, |(last, _)| *last));
-            self.weight += news.weight();
-            self.kept.push_back((index, Arc::new(news)));
+            let index = index.max(self.entries.back().map_or(self.from, |(last, _)| *last));
+            self.weight += message.weight();
+            self.entries.push_back((index, Arc::new(message)));
         }
-        while self.weight > KEPT
-            && let Some((index, oldest)) = self.kept.pop_front()
+        while self.weight > MAX_WEIGHT
+            && let Some((index, oldest)) = self.entries.pop_front()
         {
             self.weight -= oldest.weight();
-            (self.first, self.from) = (self.first + 1, index);
+            self.first = self.first + 1;
+            self.from = index;
             if let BacklogMessage::Schema(schemas) = &*oldest {
                 self.schemas = Some(Arc::clone(schemas));
             }
@@ -87,7 +88,8 @@ impl Backlog {
     /// Replaces the state, so that no reader can continue.
     pub(super) fn replace(&mut self, state: Arc<State>) {
         self.clear();
-        (self.from, self.schemas) = (state.revision().index(), Some(Arc::clone(&state.schemas)));
+        self.from = state.revision().index();
+        self.schemas = Some(Arc::clone(&state.schemas));
         self.suspensions.clone_from(&state.sent_suspensions);
         self.state = Some(state);
     }
@@ -95,14 +97,16 @@ impl Backlog {
     /// Removes the state.
     pub(super) fn clear(&mut self) {
         // Skips one more position, so that readers after the last message cannot continue either.
-        self.first += self.kept.len() as u64 + 1;
-        self.kept.clear();
-        (self.weight, self.state, self.schemas) = (0, None, None);
+        self.first += self.entries.len() as u64 + 1;
+        self.entries.clear();
+        self.weight = 0;
+        self.state = None;
+        self.schemas = None;
     }
 
     /// The newest state, and the position at which its reader continues.
     pub(super) fn newest(&self) -> Option<(Arc<State>, BacklogPosition)> {
-        Some((Arc::clone(self.state.as_ref()?), BacklogPosition(self.first + self.kept.len() as u64)))
+        Some((Arc::clone(self.state.as_ref()?), BacklogPosition(self.first + self.entries.len() as u64)))
     }
 
     /// The schemas at `index`, and where a reader with that state continues; `None` if it cannot.
@@ -111,8 +115,8 @@ impl Backlog {
         if !(self.from..=newest).contains(&index) {
             return None;
         }
-        let read = self.kept.partition_point(|(of, _)| *of <= index);
-        let schemas = self.kept.iter().take(read).rev().find_map(|(_, news)| match &**news {
+        let read = self.entries.partition_point(|(of, _)| *of <= index);
+        let schemas = self.entries.iter().take(read).rev().find_map(|(_, message)| match &**message {
             BacklogMessage::Schema(schemas) => Some(schemas),
             BacklogMessage::Changes(_)
             | BacklogMessage::Modes(_)
@@ -125,24 +129,24 @@ impl Backlog {
 
     /// Who is suspended at `index`, from which a reader can continue.
     pub(super) fn suspended_at(&self, index: u64) -> SentSuspensions {
-        let read = self.kept.iter().take(self.kept.partition_point(|(of, _)| *of <= index));
-        let last = read
-            .rev()
-            .find_map(|(_, news)| if let BacklogMessage::Suspensions(_, after) = &**news { Some(after) } else { None });
+        let read = self.entries.iter().take(self.entries.partition_point(|(of, _)| *of <= index));
+        let last = read.rev().find_map(|(_, message)| {
+            if let BacklogMessage::Suspensions(_, after) = &**message { Some(after) } else { None }
+        });
         last.unwrap_or(&self.suspensions).clone()
     }
 
-    /// At most `most` messages from `place` on, and the position after them; `None` if they are not stored any more.
+    /// At most `max_messages` messages from `position` on, and the position after them; `None` if they are not stored any more.
     pub(super) fn after(
         &self,
-        place: BacklogPosition,
-        most: usize,
+        position: BacklogPosition,
+        max_messages: usize,
     ) -> Option<(Vec<Arc<BacklogMessage>>, BacklogPosition)> {
-        let read = usize::try_from(place.0.checked_sub(self.first)?).ok()?;
-        let news: Vec<Arc<BacklogMessage>> =
-            self.kept.iter().skip(read).take(most).map(|(_, news)| Arc::clone(news)).collect();
-        let next = BacklogPosition(place.0 + news.len() as u64);
-        Some((news, next))
+        let read = usize::try_from(position.0.checked_sub(self.first)?).ok()?;
+        let messages: Vec<Arc<BacklogMessage>> =
+            self.entries.iter().skip(read).take(max_messages).map(|(_, message)| Arc::clone(message)).collect();
+        let next = BacklogPosition(position.0 + messages.len() as u64);
+        Some((messages, next))
     }
 }
 
@@ -154,9 +158,9 @@ mod tests {
 
     fn state(index: u64) -> Arc<State> {
         let messages = [following(false), schema(index, SCHEMA, &RELATIONS, true), page(1, &[]), loaded(index)];
-        let mut feed = StateBuilder::default();
-        take(&mut feed, messages).expect("in order");
-        Arc::new(feed.state().expect("whole"))
+        let mut builder = StateBuilder::default();
+        take(&mut builder, messages).expect("in order");
+        Arc::new(builder.state().expect("whole"))
     }
 
     fn said(index: u64) -> (u64, BacklogMessage) {
@@ -165,35 +169,38 @@ mod tests {
 
     #[test]
     fn a_reader_goes_on_from_where_it_is_or_from_what_it_has() {
-        let mut journal = Backlog::default();
-        assert!(journal.newest().is_none() && journal.since(0).is_none());
-        journal.add(vec![said(4)], state(5));
-        let (_, place) = journal.newest().expect("there is one");
-        journal.add(vec![said(6), said(7), said(7)], state(7));
-        let count = |place, most| journal.after(place, most).map(|(news, _)| news.len());
-        assert_eq!((count(place, 9), count(place, 2)), (Some(3), Some(2)));
-        let (_, next) = journal.after(place, 2).expect("kept");
+        let mut backlog = Backlog::default();
+        assert!(backlog.newest().is_none() && backlog.since(0).is_none());
+        backlog.add(vec![said(4)], state(5));
+        let (_, position) = backlog.newest().expect("there is one");
+        backlog.add(vec![said(6), said(7), said(7)], state(7));
+        let count = |position, max_messages| backlog.after(position, max_messages).map(|(messages, _)| messages.len());
+        assert_eq!((count(position, 9), count(position, 2)), (Some(3), Some(2)));
+        let (_, next) = backlog.after(position, 2).expect("kept");
         assert_eq!(count(next, 9), Some(1));
-        let since = |index| journal.since(index).and_then(|(_, place)| count(place, 9));
+        let since = |index| backlog.since(index).and_then(|(_, position)| count(position, 9));
         assert_eq!([4, 5, 6, 7, 8].map(since), [None, Some(3), Some(2), Some(0), None]);
-        let (_, end) = journal.newest().expect("there is one");
+        let (_, end) = backlog.newest().expect("there is one");
         assert_eq!(count(end, 9), Some(0));
-        journal.replace(state(7));
-        assert!([place, next, end].into_iter().all(|place| journal.after(place, 9).is_none()), "another state");
+        backlog.replace(state(7));
+        assert!(
+            [position, next, end].into_iter().all(|position| backlog.after(position, 9).is_none()),
+            "another state"
+        );
     }
 
     #[test]
     fn what_is_too_much_is_forgotten_from_the_oldest_on() {
-        let mut journal = Backlog::default();
-        journal.replace(state(1));
-        let (_, place) = journal.newest().expect("there is one");
+        let mut backlog = Backlog::default();
+        backlog.replace(state(1));
+        let (_, position) = backlog.newest().expect("there is one");
         let other = Arc::clone(&state(2).schemas);
-        journal.add(vec![(2, BacklogMessage::Schema(Arc::clone(&other)))], state(2));
-        assert!(journal.after(place, 1).is_some());
-        journal.add((3..KEPT as u64 + 3).map(said).collect(), state(KEPT as u64 + 3));
-        assert!(journal.after(place, 1).is_none());
-        assert!(journal.since(1).is_none());
-        let (schemas, _) = journal.since(2).expect("all later ones are there");
-        assert!(Arc::ptr_eq(&schemas, &other), "what judged since is known");
+        backlog.add(vec![(2, BacklogMessage::Schema(Arc::clone(&other)))], state(2));
+        assert!(backlog.after(position, 1).is_some());
+        backlog.add((3..MAX_WEIGHT as u64 + 3).map(said).collect(), state(MAX_WEIGHT as u64 + 3));
+        assert!(backlog.after(position, 1).is_none());
+        assert!(backlog.since(1).is_none());
+        let (schemas, _) = backlog.since(2).expect("all later ones are there");
+        assert!(Arc::ptr_eq(&schemas, &other), "the schemas at that index are known");
     }
 }

@@ -30,7 +30,7 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct Downstream {
     registry: Mutex<Registry>,
-    journal: Mutex<Backlog>,
+    backlog: Mutex<Backlog>,
     /// Notified of each new state.
     changed: watch::Sender<()>,
     /// How often the sent messages turned out to be wrong.
@@ -44,8 +44,8 @@ impl Downstream {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn journal(&self) -> MutexGuard<'_, Backlog> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The index before which neither `point` nor its followers answer any more.
@@ -60,7 +60,7 @@ impl Downstream {
     }
 
     /// Whether no follower can allow anything.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn has_no_leaseholder(&self) -> bool {
         self.registry().relay.is_alone(clock::now())
     }
 
@@ -74,15 +74,15 @@ impl Downstream {
         self.registry().fenced();
     }
 
-    /// Passes on `news`, which resulted in a new `state` of this edge.
-    pub(crate) fn tell(&self, news: Vec<(u64, BacklogMessage)>, state: Arc<State>) {
-        self.journal().add(news, state);
+    /// Passes on `messages`, which resulted in a new `state` of this edge.
+    pub(crate) fn publish(&self, messages: Vec<(u64, BacklogMessage)>, state: Arc<State>) {
+        self.backlog().add(messages, state);
         self.changed.send_replace(());
     }
 
     /// Notes that this edge has loaded everything again.
     pub(crate) fn replace(&self, state: Arc<State>) {
-        self.journal().replace(state);
+        self.backlog().replace(state);
         self.changed.send_replace(());
     }
 
@@ -90,12 +90,12 @@ impl Downstream {
     pub(crate) fn discard(&self) {
         // Must come first, so that a reader that cannot continue knows the reason.
         self.discarded.send_modify(|count| *count += 1);
-        self.journal().clear();
+        self.backlog().clear();
     }
 
     /// Starts again, since this edge now follows another cluster.
-    pub(crate) fn begin_anew(&self) {
-        self.journal().clear();
+    pub(crate) fn reset(&self) {
+        self.backlog().clear();
         self.fenced();
         self.changed.send_replace(());
     }

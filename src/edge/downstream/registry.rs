@@ -38,7 +38,7 @@ impl Registry {
     pub(super) fn registered(&mut self, registered_at: u64, lease: Duration) {
         self.relay.registered(registered_at);
         self.lease = lease;
-        self.tidy();
+        self.remove_expired();
     }
 
     pub(super) fn fenced(&mut self) {
@@ -51,7 +51,7 @@ impl Registry {
     }
 
     /// Removes followers that were silent for too long.
-    fn tidy(&mut self) {
+    fn remove_expired(&mut self) {
         if self.relay.len() != self.members.len() {
             let relay = &self.relay;
             self.members.retain(|instance, _| relay.registered_at(*instance).is_some());
@@ -60,7 +60,7 @@ impl Registry {
 
     pub(super) fn confirmed(&mut self, point: &EnforcementPoint, now: Duration) -> u64 {
         let confirmed = self.relay.confirmed(point.confirmed(), now);
-        self.tidy();
+        self.remove_expired();
         confirmed
     }
 
@@ -76,7 +76,7 @@ impl Registry {
         instance: u64,
         member: DownstreamEdge,
         successor_of: Option<u64>,
-        bounds: &PointLimits,
+        key_limits: &PointLimits,
         now: Duration,
     ) -> Result<u64, Error> {
         const TAKEN: &str = "another edge has this instance number; choose a random one for each process";
@@ -87,10 +87,10 @@ impl Registry {
         if let Some(before) = successor_of.filter(|it| self.members.get(it).is_some_and(|it| it.key == member.key)) {
             self.forget(before, now);
         }
-        let most = bounds.most.map_or(usize::MAX, |most| NonZeroU32::get(most) as usize);
+        let max_edges = key_limits.most.map_or(usize::MAX, |max_edges| NonZeroU32::get(max_edges) as usize);
         let of_key = self.members.iter().filter(|(known, it)| **known != instance && it.key == member.key).count();
-        if of_key >= most || self.members.len() > limits::POINTS {
-            let message = format!("the limit of {} edges is reached", most.min(limits::POINTS));
+        if of_key >= max_edges || self.members.len() > limits::POINTS {
+            let message = format!("the limit of {} edges is reached", max_edges.min(limits::POINTS));
             return Err(Error::new(ErrorCode::ResourceExhausted, message));
         }
         let at = self.relay.register(instance, point.newest(), self.lease, now);

@@ -11,7 +11,7 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
-use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     DigestScopeRequest, DigestScopeResponse, Fenced, FollowRequest, FollowResponse, ListPointsRequest,
@@ -31,11 +31,11 @@ use crate::shared::Shared;
 /// The most messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
 /// The time limit for the first message of a connection.
-const FIRST: Duration = Duration::from_secs(10);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for the last message to a slow reader.
-const LAST: Duration = Duration::from_secs(1);
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time limit for the cluster to hash everything that an edge holds.
-const DIGEST: Duration = Duration::from_secs(120);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Serves other edges.
 pub(crate) struct DownstreamService {
@@ -50,13 +50,13 @@ fn refused(code: ErrorCode, message: &str) -> Status {
     to_status(Error::new(code, message))
 }
 
-fn of_nodes<T>() -> Result<T, Status> {
+fn refuse_node_call<T>() -> Result<T, Status> {
     Err(refused(ErrorCode::Unsupported, "edges do not support this call; send it to a node of the cluster"))
 }
 
 impl DownstreamService {
     /// The keyring, and the key in the request.
-    fn shown(&self, headers: &HeaderMap) -> Result<(&dyn Keyring, String), Status> {
+    fn keyring_and_key(&self, headers: &HeaderMap) -> Result<(&dyn Keyring, String), Status> {
         const NOBODY: &str = "this edge does not serve other edges; start it with --key-file, which has their keys";
         const ELSEWHERE: &str = "this edge follows another store, or was started without --store";
         const NO_KEY: &str = "the request has no key; send `authorization: Bearer KEY`";
@@ -69,8 +69,8 @@ impl DownstreamService {
     }
 
     /// The limits of the request's key, if it may make this call of the service.
-    fn bounds(&self, headers: &HeaderMap, call: &str) -> Result<PointLimits, Status> {
-        let (keyring, key) = self.shown(headers)?;
+    fn key_limits(&self, headers: &HeaderMap, call: &str) -> Result<PointLimits, Status> {
+        let (keyring, key) = self.keyring_and_key(headers)?;
         let (limits, binding) = keyring.edges(&key).map_err(to_status)?;
         binding.require_call(&format!("quorate.v1.EdgeService/{call}")).map_err(to_status)?;
         Ok(limits)
@@ -82,25 +82,28 @@ impl EdgeService for DownstreamService {
     type FollowStream = BoxStream<'static, Result<FollowResponse, Status>>;
 
     async fn follow(&self, request: Request<Streaming<FollowRequest>>) -> Result<Response<Self::FollowStream>, Status> {
-        const FIRST_WORD: &str = "the first message of an enforcement point must be its scope";
+        const SCOPE_FIRST: &str = "the first message of an enforcement point must be its scope";
         const STOPPING: &str = "this edge is stopping; continue at another one, from the last confirmed state";
         const WRONG: &str = "what this edge has sent differs from the cluster; load everything again";
-        let bounds = self.bounds(request.metadata().as_ref(), "Follow")?;
-        let mut words = request.into_inner();
-        let first = timeout(FIRST, words.message()).await.map_err(|_| Status::deadline_exceeded(FIRST_WORD))??;
-        let Some(Word::Scope(scope)) = first.and_then(|first| first.message) else {
-            return Err(refused(ErrorCode::InvalidArgument, FIRST_WORD));
+        let key_limits = self.key_limits(request.metadata().as_ref(), "Follow")?;
+        let mut requests = request.into_inner();
+        let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message())
+            .await
+            .map_err(|_| Status::deadline_exceeded(SCOPE_FIRST))??;
+        let Some(FollowerMessage::Scope(scope)) = first.and_then(|first| first.message) else {
+            return Err(refused(ErrorCode::InvalidArgument, SCOPE_FIRST));
         };
         let questions = to_questions(self.shared.language(), scope.questions).map_err(to_status)?;
-        bounds.check(&questions).map_err(to_status)?;
-        let follow = FollowedScope { questions: questions.into(), bounds, knows_suspensions: scope.knows_suspensions };
+        key_limits.check(&questions).map_err(to_status)?;
+        let follow =
+            FollowedScope { questions: questions.into(), key_limits, knows_suspensions: scope.knows_suspensions };
         let shared = Arc::clone(&self.shared);
-        let mut discarded = self.shared.below.discarded.subscribe();
+        let mut discarded = self.shared.downstream.discarded.subscribe();
         let discards = *discarded.borrow_and_update();
         let begin = StreamStart::find(&shared, &follow, scope.held).await?;
-        let (answers, told) = mpsc::channel(MESSAGES_AHEAD);
+        let (answers, responses) = mpsc::channel(MESSAGES_AHEAD);
         tokio::spawn(async move {
-            let teller = StateSender::run(Arc::clone(&shared), Arc::clone(&follow.questions), answers.clone(), begin);
+            let sender = StateSender::run(Arc::clone(&shared), Arc::clone(&follow.questions), answers.clone(), begin);
             let listener = ConfirmationReceiver {
                 shared: Arc::clone(&shared),
                 follow,
@@ -111,29 +114,29 @@ impl EdgeService for DownstreamService {
                 () = shared.stop.cancelled() => Err(refused(ErrorCode::Unavailable, STOPPING)),
                 _ = discarded.changed() => Ok(()),
                 () = answers.closed() => Ok(()),
-                ended = listener.run(words) => ended,
-                ended = teller => ended,
+                ended = listener.run(requests) => ended,
+                ended = sender => ended,
             };
             if *discarded.borrow() != discards {
                 let fenced = Message::Fenced(Fenced { reason: WRONG.to_owned(), discard: true });
                 // An edge that does not receive this loses its lease soon.
-                let _ = timeout(LAST, answers.send(Ok(FollowResponse { message: Some(fenced) }))).await;
+                let _ = timeout(LAST_MESSAGE_TIMEOUT, answers.send(Ok(FollowResponse { message: Some(fenced) }))).await;
                 ended = Err(refused(ErrorCode::Unavailable, WRONG));
             }
             if let Err(status) = ended {
                 // A client that has disconnected needs no reason.
-                let _ = timeout(LAST, answers.send(Err(status))).await;
+                let _ = timeout(LAST_MESSAGE_TIMEOUT, answers.send(Err(status))).await;
             }
-            shared.below.heard.notify_one();
+            shared.downstream.heard.notify_one();
         });
-        Ok(Response::new(ReceiverStream::new(told).boxed()))
+        Ok(Response::new(ReceiverStream::new(responses).boxed()))
     }
 
     async fn list_points(&self, request: Request<ListPointsRequest>) -> Result<Response<ListPointsResponse>, Status> {
-        let (keyring, key) = self.shown(request.metadata().as_ref())?;
+        let (keyring, key) = self.keyring_and_key(request.metadata().as_ref())?;
         let binding = keyring.may_ask(&key).map_err(to_status)?;
         binding.require_call("quorate.v1.EdgeService/ListPoints").map_err(to_status)?;
-        let points = self.shared.below.registry().list(clock::now());
+        let points = self.shared.downstream.registry().list(clock::now());
         let state = self.shared.state.load_full();
         let modes = state.as_ref().and_then(|state| state.sent_modes.clone()).unwrap_or_default().modes;
         let index = state.map_or(0, |state| state.revision().index());
@@ -144,25 +147,25 @@ impl EdgeService for DownstreamService {
         &self,
         request: Request<DigestScopeRequest>,
     ) -> Result<Response<DigestScopeResponse>, Status> {
-        let bounds = self.bounds(request.metadata().as_ref(), "DigestScope")?;
+        let key_limits = self.key_limits(request.metadata().as_ref(), "DigestScope")?;
         let request = request.into_inner();
         let questions = to_questions(self.shared.language(), request.questions.clone()).map_err(to_status)?;
-        bounds.check(&questions).map_err(to_status)?;
-        let ask = self.shared.cluster.read(request, DIGEST, |channel, request| {
+        key_limits.check(&questions).map_err(to_status)?;
+        let ask = self.shared.cluster.read(request, DIGEST_TIMEOUT, |channel, request| {
             async move { EdgeServiceClient::new(channel).digest_scope(request).await }.boxed()
         });
         Ok(Response::new(ask.await?))
     }
 
     async fn remove_point(&self, _: Request<RemovePointRequest>) -> Result<Response<RemovePointResponse>, Status> {
-        of_nodes()
+        refuse_node_call()
     }
 
     async fn set_point_mode(&self, _: Request<SetPointModeRequest>) -> Result<Response<SetPointModeResponse>, Status> {
-        of_nodes()
+        refuse_node_call()
     }
 
     async fn wait_enforced(&self, _: Request<WaitEnforcedRequest>) -> Result<Response<WaitEnforcedResponse>, Status> {
-        of_nodes()
+        refuse_node_call()
     }
 }

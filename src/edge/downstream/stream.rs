@@ -11,7 +11,7 @@ use quorate_convert::{from_suspension_update, from_tuple, to_status};
 use quorate_core::model::{Error, ErrorCode, PointName, RelationName, Revision, SuspensionUpdate, TypeName, limits};
 use quorate_core::schema::{PointLimits, Question, stored_for, stored_for_known};
 use quorate_wire::authzed::v1::RelationshipUpdate;
-use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     Fenced, FollowRequest, FollowResponse, FollowedChanges, FollowedRelation, FollowedRelationships, FollowedSchema,
@@ -28,11 +28,11 @@ use crate::shared::Shared;
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 
 /// The number of relationships in a message.
-const PAGE: usize = 500;
-/// The most messages read from the journal at once.
-const BATCH: usize = 256;
+const PAGE_RELATIONSHIPS: usize = 500;
+/// The most messages read from the backlog at once.
+const MAX_BATCH_MESSAGES: usize = 256;
 /// How long an edge with a newer state waits for this one to reach it.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The channel for responses.
 pub(super) type Answers = mpsc::Sender<Result<FollowResponse, Status>>;
@@ -40,7 +40,7 @@ pub(super) type Answers = mpsc::Sender<Result<FollowResponse, Status>>;
 /// What an edge follows.
 pub(super) struct FollowedScope {
     pub(super) questions: Arc<[Question]>,
-    pub(super) bounds: PointLimits,
+    pub(super) key_limits: PointLimits,
     pub(super) knows_suspensions: bool,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct StreamStart {
     held: Option<(u64, Arc<Schemas>, SentSuspensions, BacklogPosition)>,
     knows_suspensions: bool,
     state: Arc<State>,
-    place: BacklogPosition,
+    position: BacklogPosition,
 }
 
 fn refused(code: ErrorCode, message: impl Into<String>) -> Status {
@@ -108,20 +108,20 @@ impl StreamStart {
         if let Some(HeldState { index, .. }) = held {
             let mut changed = shared.changed.subscribe();
             let reached = changed.wait_for(|newest| *newest >= index);
-            if !matches!(tokio::time::timeout(CATCH_UP, reached).await, Ok(Ok(_))) {
+            if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await, Ok(Ok(_))) {
                 return Err(refused(ErrorCode::Unavailable, BEHIND));
             }
         }
-        let journal = shared.below.journal();
-        let (state, place) = journal.newest().filter(|(it, _)| it.zookie.lineage == lineage).ok_or_else(loading)?;
+        let backlog = shared.downstream.backlog();
+        let (state, position) = backlog.newest().filter(|(it, _)| it.zookie.lineage == lineage).ok_or_else(loading)?;
         let held = held.and_then(|HeldState { index, .. }| {
-            journal.since(index).map(|(schemas, at)| (index, schemas, journal.suspended_at(index), at))
+            backlog.since(index).map(|(schemas, at)| (index, schemas, backlog.suspended_at(index), at))
         });
-        drop(journal);
+        drop(backlog);
         if held.is_none() {
             needed(&state.schemas, &follow.questions, true)?;
         }
-        Ok(Self { lineage, held, knows_suspensions: follow.knows_suspensions, state, place })
+        Ok(Self { lineage, held, knows_suspensions: follow.knows_suspensions, state, position })
     }
 }
 
@@ -133,7 +133,7 @@ pub(super) struct StateSender {
     lineage: u64,
     /// The relations that the edge receives.
     relations: Relations,
-    place: BacklogPosition,
+    position: BacklogPosition,
     knows_suspensions: bool,
     floors: FollowerFloors,
 }
@@ -146,44 +146,45 @@ impl StateSender {
         answers: Answers,
         begin: StreamStart,
     ) -> Result<(), Status> {
-        let StreamStart { lineage, held, knows_suspensions, state, place } = begin;
-        let mut changed = shared.below.changed.subscribe();
+        let StreamStart { lineage, held, knows_suspensions, state, position } = begin;
+        let mut changed = shared.downstream.changed.subscribe();
         let relations = Relations::new();
         let floors = FollowerFloors::default();
-        let mut teller = Self { shared, questions, answers, lineage, relations, place, knows_suspensions, floors };
+        let mut sender = Self { shared, questions, answers, lineage, relations, position, knows_suspensions, floors };
         let store = state.zookie.store.get();
         let continues = held.is_some();
-        teller.say(Message::Following(Following { lineage, store, continues })).await?;
+        sender.send(Message::Following(Following { lineage, store, continues })).await?;
         match held {
-            None => teller.load(&state).await?,
-            Some((index, schemas, suspensions, place)) => {
-                (teller.relations, teller.place) = (needed(&schemas, &teller.questions, false)?, place);
-                teller.say(from_schemas(&schemas, index, &teller.relations, false)).await?;
-                teller.floors.learn(&schemas);
-                teller.settings(&state, index, &suspensions).await?;
-                teller.say(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await?;
+            None => sender.load(&state).await?,
+            Some((index, schemas, suspensions, position)) => {
+                sender.relations = needed(&schemas, &sender.questions, false)?;
+                sender.position = position;
+                sender.send(from_schemas(&schemas, index, &sender.relations, false)).await?;
+                sender.floors.learn(&schemas);
+                sender.settings(&state, index, &suspensions).await?;
+                sender.send(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await?;
             }
         }
         loop {
             changed.mark_unchanged();
-            let news = teller.shared.below.journal().after(teller.place, BATCH);
-            match news {
-                None => teller.begin_anew().await?,
-                Some((news, _)) if news.is_empty() => {
+            let pending = sender.shared.downstream.backlog().after(sender.position, MAX_BATCH_MESSAGES);
+            match pending {
+                None => sender.reload().await?,
+                Some((pending, _)) if pending.is_empty() => {
                     // The sender lives as long as this edge.
                     let _ = changed.changed().await;
                 }
-                Some((news, place)) => {
-                    teller.place = place;
-                    for news in news {
-                        teller.tell(&news).await?;
+                Some((pending, position)) => {
+                    sender.position = position;
+                    for message in pending {
+                        sender.send_backlog_message(&message).await?;
                     }
                 }
             }
         }
     }
 
-    async fn say(&self, message: Message) -> Result<(), Status> {
+    async fn send(&self, message: Message) -> Result<(), Status> {
         let gone = |_| Status::cancelled("nobody listens any more");
         self.answers.send(Ok(FollowResponse { message: Some(message) })).await.map_err(gone)
     }
@@ -198,60 +199,60 @@ impl StateSender {
         self.relations.iter().any(is_of)
     }
 
-    async fn tell(&mut self, news: &BacklogMessage) -> Result<(), Status> {
-        match news {
+    async fn send_backlog_message(&mut self, message: &BacklogMessage) -> Result<(), Status> {
+        match message {
             BacklogMessage::Changes(changes) => {
                 let updates: Vec<_> = changes.updates.iter().filter(|update| self.holds(update)).cloned().collect();
                 if updates.is_empty() {
                     Ok(())
                 } else {
-                    self.say(Message::Changes(FollowedChanges { index: changes.index, updates })).await
+                    self.send(Message::Changes(FollowedChanges { index: changes.index, updates })).await
                 }
             }
             BacklogMessage::Schema(schemas) => {
                 let now = needed(schemas, &self.questions, false)?;
                 if !now.is_subset(&self.relations) {
-                    return self.begin_anew().await;
+                    return self.reload().await;
                 }
                 self.relations = now;
                 self.floors.learn(schemas);
                 if self.floors.is_substituted {
-                    self.say(Message::Floors(self.floors.current())).await?;
+                    self.send(Message::Floors(self.floors.current())).await?;
                 }
-                self.say(from_schemas(schemas, schemas.sent.index, &self.relations, false)).await
+                self.send(from_schemas(schemas, schemas.sent.index, &self.relations, false)).await
             }
-            BacklogMessage::Modes(modes) => self.say(Message::Modes(modes.clone())).await,
+            BacklogMessage::Modes(modes) => self.send(Message::Modes(modes.clone())).await,
             BacklogMessage::Floors(floors) => {
                 self.floors.own.clone_from(floors);
-                self.say(Message::Floors(self.floors.current())).await
+                self.send(Message::Floors(self.floors.current())).await
             }
             BacklogMessage::Suspensions(change, _) if self.knows_suspensions => {
-                self.say(Message::Suspensions(change.clone())).await
+                self.send(Message::Suspensions(change.clone())).await
             }
             BacklogMessage::Suspensions(change, after) => {
                 self.floors.is_substituted = !to_suspended(after).is_none();
                 if !self.floors.is_substituted {
                     // First, so that the edge does not answer from a state in which somebody was suspended.
-                    self.say(Message::Progress(Progress { index: change.index, time_ms: 0 })).await?;
+                    self.send(Message::Progress(Progress { index: change.index, time_ms: 0 })).await?;
                 }
-                self.say(Message::Floors(self.floors.current())).await
+                self.send(Message::Floors(self.floors.current())).await
             }
-            BacklogMessage::Progress(progress) => self.say(Message::Progress(*progress)).await,
+            BacklogMessage::Progress(progress) => self.send(Message::Progress(*progress)).await,
         }
     }
 
     /// Sends the complete newest state, whatever the edge has.
-    async fn begin_anew(&mut self) -> Result<(), Status> {
-        let newest = self.shared.below.journal().newest();
-        let (state, place) = newest.filter(|(state, _)| state.zookie.lineage == self.lineage).ok_or_else(loading)?;
-        self.place = place;
+    async fn reload(&mut self) -> Result<(), Status> {
+        let newest = self.shared.downstream.backlog().newest();
+        let (state, position) = newest.filter(|(state, _)| state.zookie.lineage == self.lineage).ok_or_else(loading)?;
+        self.position = position;
         self.load(&state).await
     }
 
     async fn load(&mut self, state: &Arc<State>) -> Result<(), Status> {
         let index = state.revision().index();
         self.relations = needed(&state.schemas, &self.questions, false)?;
-        self.say(from_schemas(&state.schemas, index, &self.relations, true)).await?;
+        self.send(from_schemas(&state.schemas, index, &self.relations, true)).await?;
         let state_of_pages = Arc::clone(state);
         let relations = self.relations.clone();
         let answers = self.answers.clone();
@@ -268,7 +269,7 @@ impl StateSender {
                     page.relationships.push(from_tuple(&row.tuple));
                     page.written_at.push(row.written_at.index());
                 }
-                if page.relationships.len() == PAGE {
+                if page.relationships.len() == PAGE_RELATIONSHIPS {
                     listens = send(&mut page);
                 }
                 if listens { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -279,7 +280,7 @@ impl StateSender {
             return Err(Status::cancelled("nobody listens any more"));
         }
         self.settings(state, index, &state.sent_suspensions).await?;
-        self.say(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await
+        self.send(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await
     }
 
     /// Sends the `suspensions` and the modes at `index`, and the floors of the newest `state`.
@@ -287,17 +288,17 @@ impl StateSender {
         let suspended = to_suspended(suspensions);
         if self.knows_suspensions && suspensions.is_some() {
             for page in SuspensionUpdate::pages(Revision::new(index), &suspended) {
-                self.say(Message::Suspensions(from_suspension_update(&page))).await?;
+                self.send(Message::Suspensions(from_suspension_update(&page))).await?;
             }
         }
         if let Some(modes) = state.sent_modes.as_ref().filter(|modes| modes.index <= index) {
-            self.say(Message::Modes(modes.clone())).await?;
+            self.send(Message::Modes(modes.clone())).await?;
         }
         self.floors.learn(&state.schemas);
         self.floors.own = state.sent_floors.clone().unwrap_or_default();
         self.floors.is_substituted = !self.knows_suspensions && !suspended.is_none();
         // Also if there are none: the edge may still have the substitute of an earlier stream.
-        self.say(Message::Floors(self.floors.current())).await
+        self.send(Message::Floors(self.floors.current())).await
     }
 }
 
@@ -312,52 +313,54 @@ pub(super) struct ConfirmationReceiver {
 
 impl ConfirmationReceiver {
     /// Runs until the edge disconnects, or sends an invalid message.
-    pub(super) async fn run(mut self, mut words: Streaming<FollowRequest>) -> Result<(), Status> {
+    pub(super) async fn run(mut self, mut requests: Streaming<FollowRequest>) -> Result<(), Status> {
         // A connection that breaks is not an error of the edge.
-        while let Ok(Some(request)) = words.message().await {
-            if let Some(answer) = self.hear(request.message)? {
+        while let Ok(Some(request)) = requests.message().await {
+            if let Some(answer) = self.handle(request.message)? {
                 let gone = |_| Status::cancelled("nobody listens any more");
                 self.answers.send(Ok(FollowResponse { message: Some(answer) })).await.map_err(gone)?;
             }
-            self.shared.below.heard.notify_one();
+            self.shared.downstream.heard.notify_one();
         }
         Ok(())
     }
 
     /// Handles a message; returns the response, if there is one.
-    fn hear(&mut self, word: Option<Word>) -> Result<Option<Message>, Status> {
+    fn handle(&mut self, message: Option<FollowerMessage>) -> Result<Option<Message>, Status> {
         const ODD: &str = "a message of an edge is empty, of a newer version, or out of order";
         const GIVEN_UP: &str = "the upper edge was registered again, or did not hear from this one for too long";
         let shared = Arc::clone(&self.shared);
         let point = self.shared.point.load_full();
         let now = clock::now();
-        let mut registry = shared.below.registry();
-        match (word, self.registered) {
-            (Some(Word::Register(register)), _) => {
+        let mut registry = shared.downstream.registry();
+        match (message, self.registered) {
+            (Some(FollowerMessage::Register(register)), _) => {
                 drop(registry);
                 self.register(register).map(Some).map_err(to_status)
             }
-            (Some(Word::Renew(renew)), Some((instance, at))) => {
+            (Some(FollowerMessage::Renew(renew)), Some((instance, at))) => {
                 registry.confirm(&point, instance, renew.confirmed);
-                let granted = registry.grant(&point, instance, at, renew.number, shared.age.latest(), now);
+                let granted = registry.grant(&point, instance, at, renew.number, shared.staleness.latest(), now);
                 if granted.is_none() && !registry.relay.is_registered(instance, at) {
                     self.registered = None;
                     return Ok(Some(Message::Fenced(Fenced { reason: GIVEN_UP.to_owned(), discard: false })));
                 }
                 Ok(granted.map(Message::Granted))
             }
-            (Some(Word::Confirm(confirm)), Some((instance, _))) => {
+            (Some(FollowerMessage::Confirm(confirm)), Some((instance, _))) => {
                 registry.confirm(&point, instance, confirm.confirmed);
                 Ok(None)
             }
-            (Some(Word::Leave(_)), Some((instance, _))) => {
+            (Some(FollowerMessage::Leave(_)), Some((instance, _))) => {
                 registry.forget(instance, now);
                 self.registered = None;
                 Ok(None)
             }
             // The message that it is not registered any more is already on its way.
-            (Some(Word::Renew(_) | Word::Confirm(_) | Word::Leave(_)), None) => Ok(None),
-            (Some(Word::Scope(_)) | None, _) => Err(refused(ErrorCode::InvalidArgument, ODD)),
+            (Some(FollowerMessage::Renew(_) | FollowerMessage::Confirm(_) | FollowerMessage::Leave(_)), None) => {
+                Ok(None)
+            }
+            (Some(FollowerMessage::Scope(_)) | None, _) => Err(refused(ErrorCode::InvalidArgument, ODD)),
         }
     }
 
@@ -367,8 +370,8 @@ impl ConfirmationReceiver {
                                  a node";
         let RegisterPoint { name, instance, version, successor_of, max_staleness_ms } = register;
         let wanted = Some(max_staleness_ms).filter(|age| *age > 0).map(Duration::from_millis);
-        let agreed = self.shared.agreed();
-        if agreed.is_some() && wanted.is_none() {
+        let agreed_staleness = self.shared.agreed_staleness();
+        if agreed_staleness.is_some() && wanted.is_none() {
             return Err(Error::new(ErrorCode::WrongState, UNAWAITED));
         }
         if version.len() > limits::POINT_VERSION_BYTES {
@@ -376,15 +379,15 @@ impl ConfirmationReceiver {
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         // A follower may go on without a lease for only as long as the cluster agreed for this edge.
-        let max_staleness = agreed.min(wanted);
+        let max_staleness = agreed_staleness.min(wanted);
         let questions = Arc::clone(&self.follow.questions);
-        let bounds = &self.follow.bounds;
-        let key = Arc::clone(&bounds.key);
+        let key_limits = &self.follow.key_limits;
+        let key = Arc::clone(&key_limits.key);
         let member = DownstreamEdge { name: PointName::new(&name)?, version, questions, key, max_staleness };
         let successor_of = Some(successor_of).filter(|before| *before != 0);
-        let mut registry = self.shared.below.registry();
+        let mut registry = self.shared.downstream.registry();
         let point = self.shared.point.load();
-        let at = registry.register(&point, instance, member, successor_of, bounds, clock::now())?;
+        let at = registry.register(&point, instance, member, successor_of, key_limits, clock::now())?;
         self.registered = Some((instance, at));
         Ok(Message::Registered(Registered {
             instance,

@@ -48,14 +48,14 @@ impl Keyring for Documents {
     }
 }
 
-fn settings(question: &str, ways: ClusterEndpoints) -> Settings {
+fn settings(question: &str, endpoints: ClusterEndpoints) -> Settings {
     let questions = vec![question.parse().expect("valid")];
-    Settings { forwards: false, compare_one_in: 0, serves_edges: true, ..Settings::new("test", questions, ways) }
+    Settings { forwards: false, compare_one_in: 0, serves_edges: true, ..Settings::new("test", questions, endpoints) }
 }
 
 /// An edge that others can follow, and the parts that they need.
 async fn serving(node: &Node) -> (Edge, Stream, ClusterEndpoints) {
-    let edge = Edge::connect(settings("document#view", node.ways.clone())).expect("it begins");
+    let edge = Edge::connect(settings("document#view", node.endpoints.clone())).expect("it begins");
     let mut stream = node.stream().await;
     stream.begin(5, &["document:a#viewer@user:tom", "document:a#viewer@team:x#member"]).await;
     stream.grant().await;
@@ -77,8 +77,8 @@ fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
 #[tokio::test]
 async fn who_follows_an_edge_answers_as_it_does() {
     let node = Node::start().await;
-    let (upper, mut stream, ways) = serving(&node).await;
-    let lower = Edge::connect(settings("document#view", ways.clone())).expect("it begins");
+    let (upper, mut stream, endpoints) = serving(&node).await;
+    let lower = Edge::connect(settings("document#view", endpoints.clone())).expect("it begins");
     lower.ready().await;
     assert!(allows(&lower, "document:a#view@user:tom").expect("an answer"));
     assert_eq!(lower.zookie(), upper.zookie());
@@ -99,9 +99,9 @@ async fn who_follows_an_edge_answers_as_it_does() {
     assert!(allows(&lower, "document:a#view@user:amy").expect("an answer"));
 
     // Adds a third level below it, and tests wrong data.
-    let status = upper.shared.below.registry().list(clock::now());
+    let status = upper.shared.downstream.registry().list(clock::now());
     assert_eq!((status.len(), status[0].instance, status[0].confirmed), (1, lower.shared.instance, 7));
-    upper.shared.differs("a test");
+    upper.shared.handle_divergence("a test");
     until(|| matches!(allows(&lower, "document:a#view@user:amy"), Err(NoAnswer::Unavailable))).await;
     let mut stream = node.stream().await;
     stream.begin(9, &["document:a#viewer@user:eve"]).await;
@@ -113,14 +113,14 @@ async fn who_follows_an_edge_answers_as_it_does() {
 #[tokio::test]
 async fn an_edge_follows_only_what_its_key_and_the_one_above_have() {
     let node = Node::start().await;
-    let (_upper, _stream, ways) = serving(&node).await;
+    let (_upper, _stream, endpoints) = serving(&node).await;
     for (question, key, words) in [
         ("team#member", "edge", "does not allow enforcement points to answer for team"),
         ("document", "wrong", "the key is wrong"),
         ("document#edit", "edge", "edit"),
     ] {
-        let ways = ClusterEndpoints { authorization: format!("Bearer {key}").parse().ok(), ..ways.clone() };
-        let lower = Edge::connect(settings(question, ways)).expect("it begins");
+        let endpoints = ClusterEndpoints { authorization: format!("Bearer {key}").parse().ok(), ..endpoints.clone() };
+        let lower = Edge::connect(settings(question, endpoints)).expect("it begins");
         let refused = lower.refused(None).await;
         assert!(refused.message.contains(words), "{question}: {refused}");
         assert_eq!(lower.obstacle().map(|obstacle| obstacle.kind), Some(NotReadyReason::Refused));
@@ -134,13 +134,13 @@ struct Lower {
 }
 
 impl Lower {
-    async fn begin(ways: &ClusterEndpoints) -> Self {
-        let mut client = EdgeServiceClient::new(ways.nodes[0].connect().await.expect("it listens"));
+    async fn begin(endpoints: &ClusterEndpoints) -> Self {
+        let mut client = EdgeServiceClient::new(endpoints.nodes[0].connect().await.expect("it listens"));
         let (words, said) = mpsc::channel(8);
         let questions = from_questions(&["document#view".parse().expect("valid")]);
         let scope = FollowRequest { message: Some(Word::Scope(FollowScope { questions, ..FollowScope::default() })) };
         words.send(scope).await.expect("there is room");
-        let answers = client.follow(ways.stamp(ReceiverStream::new(said))).await.expect("it may").into_inner();
+        let answers = client.follow(endpoints.request(ReceiverStream::new(said))).await.expect("it may").into_inner();
         Self { words, answers }
     }
 
@@ -182,17 +182,17 @@ async fn a_follower_of_an_earlier_build_gets_the_strictest_floor_while_anybody_i
         floors.filter(|it| it.least == Some(Least::FullyConsistent(true))).map(|it| it.object_type).collect()
     }
     let node = Node::start().await;
-    let (upper, stream, ways) = serving(&node).await;
+    let (upper, stream, endpoints) = serving(&node).await;
     stream.say([suspensions(5, Kind::LastPage, &[], &[]), progress(6)]).await;
     until(|| upper.zookie().is_some_and(|zookie| zookie.revision.index() == 6)).await;
-    let mut first = Lower::begin(&ways).await;
+    let mut first = Lower::begin(&endpoints).await;
     assert_eq!(strict_types(&mut first).await, [""; 0]);
 
     stream.say([suspensions(7, Kind::Change, &["tom"], &[]), progress(7)]).await;
     let all = strict_types(&mut first).await;
     assert!(["document", "team"].iter().all(|name| all.iter().any(|it| it == name)), "{all:?}");
     assert!(!allows(&upper, "document:a#view@user:tom").expect("an answer"));
-    let mut second = Lower::begin(&ways).await;
+    let mut second = Lower::begin(&endpoints).await;
     assert_eq!(strict_types(&mut second).await, all);
 
     stream.say([suspensions(8, Kind::Change, &[], &["tom"]), progress(8)]).await;
@@ -205,8 +205,8 @@ async fn a_follower_of_an_earlier_build_gets_the_strictest_floor_while_anybody_i
 #[tokio::test]
 async fn an_index_is_confirmed_when_those_below_have_it() {
     let node = Node::start().await;
-    let (upper, mut stream, ways) = serving(&node).await;
-    let mut lower = Lower::begin(&ways).await;
+    let (upper, mut stream, endpoints) = serving(&node).await;
+    let mut lower = Lower::begin(&endpoints).await;
     lower.hear(|answer| matches!(answer, Message::Loaded(_)).then_some(())).await;
     let register = RegisterPoint { name: "lower".to_owned(), instance: 7, ..RegisterPoint::default() };
     lower.say(Word::Register(register)).await;
@@ -226,5 +226,5 @@ async fn an_index_is_confirmed_when_those_below_have_it() {
     drop(lower);
     stream.say([progress(7)]).await;
     until(|| upper.shared.point.load().confirmed() == 7).await;
-    assert_eq!((upper.shared.confirmed(), upper.shared.below.is_alone()), (6, false));
+    assert_eq!((upper.shared.confirmed(), upper.shared.downstream.has_no_leaseholder()), (6, false));
 }

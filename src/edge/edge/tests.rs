@@ -13,13 +13,13 @@ use tonic::{Response, Status};
 
 use super::*;
 use crate::clock;
-use crate::forwarding::{ForwardError, afresh};
+use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
 use crate::testing::{Node, changes, progress, question, until};
 
 fn settings(node: &Node) -> Settings {
     let questions = vec!["document#view".parse().expect("valid")];
-    Settings { forwards: false, compare_one_in: 0, ..Settings::new("test", questions, node.ways.clone()) }
+    Settings { forwards: false, compare_one_in: 0, ..Settings::new("test", questions, node.endpoints.clone()) }
 }
 
 fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
@@ -54,13 +54,16 @@ async fn an_edge_answers_with_a_whole_scope_and_a_lease_and_confirms_what_it_has
     // Writes do not wait for an edge if they change only what it does not hold, so a node must answer from the latest
     // state.
     let token = || ZedToken { token: edge.zookie().expect("it has a state").encode() };
-    let asked = |requirement| afresh(Some(Consistency { requirement: Some(requirement) }));
+    let asked = |requirement| forwarded_consistency(Some(Consistency { requirement: Some(requirement) }));
     let full = Some(Consistency { requirement: Some(Requirement::FullyConsistent(true)) });
     for less in [Requirement::MinimizeLatency(true), Requirement::AtLeastAsFresh(token())] {
         assert_eq!(asked(less), full);
     }
     let exact = Requirement::AtExactSnapshot(token());
-    assert_eq!((afresh(None), asked(exact.clone())), (full, Some(Consistency { requirement: Some(exact) })));
+    assert_eq!(
+        (forwarded_consistency(None), asked(exact.clone())),
+        (full, Some(Consistency { requirement: Some(exact) }))
+    );
 
     stream.say([Message::Fenced(Fenced { reason: "a test".to_owned(), discard: false })]).await;
     let register = stream.register(9).await;
@@ -80,7 +83,7 @@ async fn an_edge_answers_without_a_gap_when_its_node_falls_silent() {
     let one = Node::start().await;
     let other = Node::start().await;
     let mut settings = settings(&one);
-    settings.ways.nodes.extend(other.ways.nodes.clone());
+    settings.ways.nodes.extend(other.endpoints.nodes.clone());
     let edge = Edge::connect(settings).expect("it begins");
     let (mut stream, next) = tokio::select! {
         stream = one.stream() => (stream, other),
@@ -183,7 +186,7 @@ async fn a_stream_that_ends_is_continued_and_the_lease_goes_on() {
     stream.say([changes(6, &["+document:b#viewer@user:tom"])]).await;
     until(|| allows(&edge, "document:b#view@user:tom").expect("an answer")).await;
     // After a difference from the cluster, the whole state is discarded.
-    edge.shared.differs("a test");
+    edge.shared.handle_divergence("a test");
     assert!(matches!(allows(&edge, "document:b#view@user:tom"), Err(NoAnswer::Unavailable)));
     let (scope, _) = node.stream().await.begin(7, &[]).await;
     assert!(scope.held.is_none(), "all of it is loaded anew");

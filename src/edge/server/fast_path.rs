@@ -49,7 +49,7 @@ impl Parts {
     /// The service and the binding of the request's key, if the router would pass this request on to it.
     fn direct<B>(&self, request: &Request<B>) -> Option<(Checks, KeyBinding)> {
         let (checks, keys) = self.checks.as_ref()?;
-        let may_pass = is_of_checks(request.uri().path())
+        let may_pass = is_check_path(request.uri().path())
             && request.method() == Method::POST
             && is_grpc(request.headers())
             && keys.stream_end_s(request).is_none();
@@ -58,7 +58,7 @@ impl Parts {
     }
 }
 
-fn is_of_checks(path: &str) -> bool {
+fn is_check_path(path: &str) -> bool {
     let call = path.strip_prefix('/').and_then(|path| path.strip_prefix(Checks::NAME)?.strip_prefix('/'));
     call.is_some_and(|call| !call.is_empty())
 }
@@ -139,7 +139,7 @@ mod tests {
     async fn the_answer_is_that_of_the_router_and_a_key_is_checked_for_each_call() {
         const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
         let questions = vec!["document#view".parse().expect("valid")];
-        let edge = Edge::connect(Settings::new("test", questions, Node::start().await.ways)).expect("it begins");
+        let edge = Edge::connect(Settings::new("test", questions, Node::start().await.endpoints)).expect("it begins");
         let ring = Arc::new(Ring::default());
         let keys = Keys::new(&[], Some(Arc::clone(&ring) as Arc<dyn Keyring>));
         let checks = Checks::new(Permissions { shared: Arc::clone(&edge.shared) });

@@ -28,7 +28,7 @@ use super::pagination::part;
 use crate::answer::NoAnswer;
 use crate::call_record::{note_forwarded, note_gateway_question};
 use crate::error_info::ErrorInfo;
-use crate::forwarding::{ForwardError, afresh};
+use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
 use crate::shared::Shared;
 use crate::state::State;
@@ -36,7 +36,7 @@ use crate::state::State;
 /// The decision of the system being replaced: `allow` or `deny`. A gateway must set or remove this header.
 const EXISTING: &str = "x-existing-decision";
 /// One in this many differences from that decision is logged.
-const TOLD_ONE_IN: u64 = 10;
+const LOGGED_ONE_IN: u64 = 10;
 
 /// The edge as the decider for gateways and AuthZEN.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ fn freshness(wanted: &Wanted) -> Freshness {
     match wanted {
         Wanted::Fast => Freshness::Fast,
         Wanted::AtLeast(token) => Freshness::AtLeast(token.clone()),
-        Wanted::Full => Freshness::OfNode,
+        Wanted::Full => Freshness::NodeOnly,
     }
 }
 
@@ -57,7 +57,7 @@ fn consistency(wanted: &Wanted) -> Option<Consistency> {
         Wanted::AtLeast(token) => Requirement::AtLeastAsFresh(ZedToken { token: token.clone() }),
         Wanted::Full => Requirement::FullyConsistent(true),
     };
-    afresh(Some(Consistency { requirement: Some(requirement) }))
+    forwarded_consistency(Some(Consistency { requirement: Some(requirement) }))
 }
 
 /// Refuses a context that a node would refuse: the same question must not depend on who answers it.
@@ -76,7 +76,7 @@ fn decision(decided: Permissionship, missing: Option<PartialCaveatInfo>) -> Resu
 
 impl GatewayDecider {
     /// Asks a node if the edge has no answer.
-    async fn of_node(&self, why: NoAnswer, item: &CheckItem, wanted: &Wanted) -> Result<Answer, DecisionError> {
+    async fn check_on_node(&self, why: NoAnswer, item: &CheckItem, wanted: &Wanted) -> Result<Answer, DecisionError> {
         let request = CheckPermissionRequest {
             consistency: consistency(wanted),
             resource: Some(from_object(&item.resource)),
@@ -96,7 +96,12 @@ impl GatewayDecider {
     }
 
     /// The same for several questions.
-    async fn all_of_node(&self, why: NoAnswer, items: &[CheckItem], wanted: &Wanted) -> Result<Answers, DecisionError> {
+    async fn check_all_on_node(
+        &self,
+        why: NoAnswer,
+        items: &[CheckItem],
+        wanted: &Wanted,
+    ) -> Result<Answers, DecisionError> {
         let item = |item: &CheckItem| CheckBulkPermissionsRequestItem {
             resource: Some(from_object(&item.resource)),
             permission: item.permission.to_string(),
@@ -115,7 +120,7 @@ impl GatewayDecider {
         let decided = |pair: CheckBulkPermissionsPair| match pair.response {
             Some(PairResponse::Item(item)) => decision(item.permissionship(), item.partial_caveat_info),
             Some(PairResponse::Error(error)) => {
-                let cause = cause(Code::from(error.code), &ErrorInfo::of_item(&error).reason);
+                let cause = cause(Code::from(error.code), &ErrorInfo::from_item(&error).reason);
                 Err(DecisionError::new(cause, error.message))
             }
             None => Err(DecisionError::unavailable("a node answered without a decision")),
@@ -149,7 +154,7 @@ impl GatewayDecider {
         }
         let CheckItem { resource, permission, subject, .. } = item;
         let zookie = &answer.zookie;
-        if metrics.existing_differences.inc().is_multiple_of(TOLD_ONE_IN) {
+        if metrics.existing_differences.inc().is_multiple_of(LOGGED_ONE_IN) {
             let existing = if theirs { "allow" } else { "deny" };
             tracing::info!(%resource, %permission, %subject, existing, %zookie, "the existing system decides differently");
         }
@@ -175,7 +180,7 @@ impl Decide for GatewayDecider {
         bounded(context)
     }
 
-    fn judged(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
+    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
         self.0.note_verdict(original, verdict);
     }
 
@@ -189,7 +194,7 @@ impl Decide for GatewayDecider {
                 Answer { decision: answer.decision, zookie: answer.zookie.encode() }
             }
             // Boxed, so that the future of each check is small: few are forwarded.
-            Err(why) => Box::pin(self.of_node(why, &question, &asking.freshness)).await?,
+            Err(why) => Box::pin(self.check_on_node(why, &question, &asking.freshness)).await?,
         };
         self.compare(&question, &answer, asking.headers);
         Ok(answer)
@@ -204,7 +209,7 @@ impl Decide for GatewayDecider {
         questions.iter().try_for_each(|question| bounded(&question.context))?;
         let (decisions, zookie) = match self.0.ask_all(questions.clone(), &freshness(&asking.freshness)).await {
             Ok(answered) => answered,
-            Err(why) => return self.all_of_node(why, &questions, &asking.freshness).await,
+            Err(why) => return self.check_all_on_node(why, &questions, &asking.freshness).await,
         };
         self.0.metrics.answered.inc_by(decisions.len() as u64);
         let decisions = decisions.into_iter().map(|decision| decision.map_err(DecisionError::from)).collect();
@@ -277,14 +282,14 @@ fn unanswered(refused: ForwardError) -> DecisionError {
     match refused {
         ForwardError::Here(error) => error.into(),
         ForwardError::There(status) => {
-            DecisionError::new(cause(status.code(), &ErrorInfo::of(&status).reason), status.message())
+            DecisionError::new(cause(status.code(), &ErrorInfo::from_status(&status).reason), status.message())
         }
     }
 }
 
 /// The cause to report for a node's refusal. If a node refuses this edge's own key or store, the client need not know.
 fn cause(code: Code, reason: &str) -> Cause {
-    match Cause::of_call(code, reason) {
+    match Cause::call_line(code, reason) {
         Cause::NoStore | Cause::Unauthenticated | Cause::Forbidden => Cause::Unavailable,
         cause @ (Cause::Unknown | Cause::Unfit | Cause::Malformed | Cause::Busy | Cause::Unavailable) => cause,
     }
@@ -314,7 +319,7 @@ mod tests {
             E::Internal,
         ] {
             let refused = unanswered(ForwardError::There(to_status(Error::new(code, "why"))));
-            assert_eq!(refused.cause, Cause::of(code), "{code:?}");
+            assert_eq!(refused.cause, Cause::from_code(code), "{code:?}");
         }
         for code in [E::UnknownStore, E::Unauthenticated, E::ScopeMissing] {
             let refused = unanswered(ForwardError::There(to_status(Error::new(code, "why"))));

@@ -13,7 +13,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::shared::Shared;
 
 /// How often watchers receive the status, whether it changed or not.
-const PULSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The standard health service.
 pub(super) struct HealthService(pub(super) Arc<Shared>);
@@ -35,7 +35,7 @@ impl Health for HealthService {
         let shared = Arc::clone(&self.0);
         let pulses = stream::unfold((shared, true), async |(shared, is_first)| {
             if !is_first {
-                tokio::time::sleep(PULSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let answer = answer(&shared);
             (!shared.stop.is_cancelled()).then_some((Ok(answer), (shared, false)))

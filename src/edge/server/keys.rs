@@ -62,7 +62,7 @@ pub(super) struct Keys {
 }
 
 /// The key in a request.
-pub(super) fn shown(headers: &HeaderMap) -> Option<&[u8]> {
+pub(super) fn presented_key(headers: &HeaderMap) -> Option<&[u8]> {
     let own = headers.get(&KEY).map(HeaderValue::as_bytes);
     own.or_else(|| bearer(headers.get(header::AUTHORIZATION)?.as_bytes()))
 }
@@ -83,11 +83,11 @@ impl Keys {
             return Some(KeyBinding::default());
         }
         // Nobody has an empty key, even if a list of keys does.
-        let shown = shown(headers).filter(|key| !key.is_empty())?;
-        if self.is_fixed(shown) {
+        let key = presented_key(headers).filter(|key| !key.is_empty())?;
+        if self.is_fixed(key) {
             return Some(KeyBinding::default());
         }
-        self.ring.as_ref()?.may_ask(std::str::from_utf8(shown).ok()?).ok()
+        self.ring.as_ref()?.may_ask(std::str::from_utf8(key).ok()?).ok()
     }
 
     /// The name of a key in the audit log. Fixed keys are named by their position.
@@ -103,22 +103,22 @@ impl Keys {
     }
 
     /// The keyring, and the key in a request.
-    fn of_ring<'h>(&self, headers: &'h HeaderMap) -> Option<(&dyn Keyring, &'h str)> {
-        Some((self.ring.as_deref()?, std::str::from_utf8(shown(headers)?).ok()?))
+    fn ring_and_key<'h>(&self, headers: &'h HeaderMap) -> Option<(&dyn Keyring, &'h str)> {
+        Some((self.ring.as_deref()?, std::str::from_utf8(presented_key(headers)?).ok()?))
     }
 
     /// When the answer to a request must end: if it is a stream, and the key is a token.
     pub(super) fn stream_end_s<B>(&self, request: &http::Request<B>) -> Option<u64> {
         let is_stream =
             request.uri().path().strip_prefix('/').is_some_and(|call| [RESOURCES, SUBJECTS].contains(&call));
-        let (ring, key) = is_stream.then(|| self.of_ring(request.headers()))??;
+        let (ring, key) = is_stream.then(|| self.ring_and_key(request.headers()))??;
         if self.is_fixed(key.as_bytes()) { None } else { ring.ends_at_s(key) }
     }
 
     /// Why a request is not admitted.
     fn refusal(&self, headers: &HeaderMap) -> Error {
         const MESSAGE: &str = "the request has no valid key; send `authorization: Bearer KEY` or `quorate-key: KEY`";
-        let refused = self.of_ring(headers).and_then(|(ring, key)| ring.may_ask(key).err());
+        let refused = self.ring_and_key(headers).and_then(|(ring, key)| ring.may_ask(key).err());
         let is_of_token = |error: &Error| error.details.iter().any(|(name, _)| *name == "token");
         refused.filter(is_of_token).unwrap_or_else(|| Error::new(ErrorCode::Unauthenticated, MESSAGE))
     }
@@ -140,7 +140,7 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
 /// Lets requests with a valid key pass. If there are no keys, every client that reaches the port may ask.
 pub(super) async fn admit(State(keys): State<Keys>, request: Request, next: Next) -> Response {
     let is_grpc = is_grpc(request.headers());
-    let fetch = keys.of_ring(request.headers()).and_then(|(ring, key)| ring.pending(key));
+    let fetch = keys.ring_and_key(request.headers()).and_then(|(ring, key)| ring.pending(key));
     if let Some(fetch) = fetch {
         fetch.await;
     }

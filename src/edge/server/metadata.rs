@@ -69,8 +69,9 @@ mod tests {
             (Some("acme"), "acme", true),
             (Some("acme"), "default", false),
         ] {
-            let ways = ClusterEndpoints { store: own.map(MetadataValue::from_static), ..Node::start().await.ways };
-            let settings = Settings::new("test", vec!["document".parse().expect("valid")], ways);
+            let endpoints =
+                ClusterEndpoints { store: own.map(MetadataValue::from_static), ..Node::start().await.endpoints };
+            let settings = Settings::new("test", vec!["document".parse().expect("valid")], endpoints);
             let edge = Edge::connect(settings).expect("it begins");
             let headers = HeaderMap::from_iter([(HeaderName::from_static(STORE), HeaderValue::from_static(named))]);
             assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{own:?} {named}");

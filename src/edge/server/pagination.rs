@@ -8,7 +8,7 @@ use quorate_gate::{Cause, DecisionError, Page};
 use crate::queries::ListResult;
 
 /// The default and the greatest number of results in a page.
-const MOST: usize = 1000;
+const MAX_PAGE_ITEMS: usize = 1000;
 /// Hexadecimal digits of a digest in a token.
 const DIGITS: usize = 16;
 
@@ -64,11 +64,11 @@ pub(super) fn part<T>(
             place.skipped
         }
     };
-    let most = page.limit.unwrap_or(MOST).clamp(1, MOST);
-    let until = skipped.saturating_add(most);
+    let page_items = page.limit.unwrap_or(MAX_PAGE_ITEMS).clamp(1, MAX_PAGE_ITEMS);
+    let until = skipped.saturating_add(page_items);
     let next = all.get(..until).filter(|before| before.len() < all.len());
     let next = next.map(|before| format!("{until}.{}.{}", digest(before), since.encode()));
-    Ok((all.into_iter().skip(skipped).take(most).collect(), next))
+    Ok((all.into_iter().skip(skipped).take(page_items).collect(), next))
 }
 
 #[cfg(test)]
@@ -110,10 +110,10 @@ mod tests {
 
     #[tokio::test]
     async fn pages_go_on_until_something_in_the_scope_changes_or_expires() {
-        let soon = crate::clock::of_day().0 + 3_600_000;
+        let soon = crate::clock::wall_time().0 + 3_600_000;
         let node = Node::start().await;
         let questions = vec!["document#view".parse().expect("valid")];
-        let settings = Settings { compare_one_in: 0, ..Settings::new("test", questions, node.ways.clone()) };
+        let settings = Settings { compare_one_in: 0, ..Settings::new("test", questions, node.endpoints.clone()) };
         let edge = Edge::connect(settings).expect("it begins");
         let mut stream = node.stream().await;
         let first = format!("document:a#viewer@user:tom until {soon}");

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{keys, metadata};
 use crate::call_record::note_forwarded;
-use crate::forwarding::afresh;
+use crate::forwarding::forwarded_consistency;
 use crate::freshness::Freshness;
 use crate::queries::ListResult;
 use crate::shared::Shared;
@@ -65,7 +65,7 @@ fn decision_of(pair: &CheckBulkPermissionsPair) -> Option<Decision> {
     }
 }
 
-fn only_asked<T>() -> Result<T, Status> {
+fn refuse_unsupported<T>() -> Result<T, Status> {
     const MESSAGE: &str = "an edge only answers questions; send this call to a node of the cluster";
     Err(to_status(Error::new(ErrorCode::Unsupported, MESSAGE)))
 }
@@ -74,7 +74,7 @@ fn listed<T: Send + 'static>(all: Vec<T>) -> Response<Answers<T>> {
     Response::new(stream::iter(all.into_iter().map(Ok)).boxed())
 }
 
-fn passed_on<T: Send + 'static>(answers: Streaming<T>) -> Response<Answers<T>> {
+fn relay_stream<T: Send + 'static>(answers: Streaming<T>) -> Response<Answers<T>> {
     Response::new(answers.boxed())
 }
 
@@ -128,8 +128,11 @@ impl PermissionsService for Permissions {
         let item = to_check_item(language, resource, &request.permission, subject, context).map_err(to_status)?;
         let binding = keys::require(keys::CHECK, [&item.resource.object_type]).map_err(to_status)?;
         // Only a node can trace an answer.
-        let freshness =
-            if request.with_tracing { Freshness::OfNode } else { Freshness::of(request.consistency.as_ref()) };
+        let freshness = if request.with_tracing {
+            Freshness::NodeOnly
+        } else {
+            Freshness::from_consistency(request.consistency.as_ref())
+        };
         let why = match self.shared.ask(&item, &freshness).await {
             Ok(answer) => {
                 self.shared.metrics.answered.inc();
@@ -143,8 +146,9 @@ impl PermissionsService for Permissions {
             }
             Err(why) => why,
         };
-        (request.resource, request.subject) = (Some(from_object(&item.resource)), Some(from_subject(&item.subject)));
-        request.consistency = afresh(request.consistency);
+        request.resource = Some(from_object(&item.resource));
+        request.subject = Some(from_subject(&item.subject));
+        request.consistency = forwarded_consistency(request.consistency);
         let recipient = ProofRecipient { binding: &binding, form };
         let upstream_form = recipient.upstream_form();
         let ask = self.shared.forward(why, request, move |channel, request| {
@@ -172,8 +176,11 @@ impl PermissionsService for Permissions {
         let items = to_check_items(self.shared.language(), &request.items).map_err(to_status)?;
         let types = items.iter().map(|item| &item.resource.object_type);
         let binding = keys::require(keys::CHECKS, types).map_err(to_status)?;
-        let freshness =
-            if request.with_tracing { Freshness::OfNode } else { Freshness::of(request.consistency.as_ref()) };
+        let freshness = if request.with_tracing {
+            Freshness::NodeOnly
+        } else {
+            Freshness::from_consistency(request.consistency.as_ref())
+        };
         let why = match self.shared.ask_all(items, &freshness).await {
             Ok((answers, zookie)) => {
                 self.shared.metrics.answered.inc_by(answers.len() as u64);
@@ -182,7 +189,7 @@ impl PermissionsService for Permissions {
             }
             Err(why) => why,
         };
-        request.consistency = afresh(request.consistency);
+        request.consistency = forwarded_consistency(request.consistency);
         let recorded = self.shared.audit_log().map(|_| to_check_items(self.shared.language(), &request.items));
         let recorded = recorded.transpose().map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form };
@@ -214,7 +221,8 @@ impl PermissionsService for Permissions {
         keys::require(keys::RESOURCES, [&question.resource_type]).map_err(to_status)?;
         // All pages must come from one state, which an edge does not keep.
         let is_paged = request.optional_limit != 0 || request.optional_cursor.is_some();
-        let freshness = if is_paged { Freshness::OfNode } else { Freshness::of(request.consistency.as_ref()) };
+        let freshness =
+            if is_paged { Freshness::NodeOnly } else { Freshness::from_consistency(request.consistency.as_ref()) };
         let why = match self.shared.resources(question, context, &freshness).await {
             Ok(ListResult { all, zookie, .. }) => {
                 self.shared.metrics.answered.inc();
@@ -225,12 +233,12 @@ impl PermissionsService for Permissions {
             Err(why) => why,
         };
         if request.optional_cursor.is_none() {
-            request.consistency = afresh(request.consistency);
+            request.consistency = forwarded_consistency(request.consistency);
         }
         let ask = self.shared.forward(why, request, |channel, request| {
             async move { node(channel).lookup_resources(unlimited(request)).await }.boxed()
         });
-        Ok(passed_on(ask.await?))
+        Ok(relay_stream(ask.await?))
     }
 
     async fn lookup_subjects(
@@ -241,7 +249,7 @@ impl PermissionsService for Permissions {
         let (question, context, wildcards) =
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::SUBJECTS, [&question.resource.object_type]).map_err(to_status)?;
-        let freshness = Freshness::of(request.consistency.as_ref());
+        let freshness = Freshness::from_consistency(request.consistency.as_ref());
         let why = match self.shared.subjects(question, context, &freshness).await {
             Ok(ListResult { all, zookie, .. }) => {
                 self.shared.metrics.answered.inc();
@@ -251,53 +259,53 @@ impl PermissionsService for Permissions {
             }
             Err(why) => why,
         };
-        request.consistency = afresh(request.consistency);
+        request.consistency = forwarded_consistency(request.consistency);
         let ask = self.shared.forward(why, request, |channel, request| {
             async move { node(channel).lookup_subjects(unlimited(request)).await }.boxed()
         });
-        Ok(passed_on(ask.await?))
+        Ok(relay_stream(ask.await?))
     }
 
     async fn read_relationships(
         &self,
         _: Request<ReadRelationshipsRequest>,
     ) -> Result<Response<Self::ReadRelationshipsStream>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 
     async fn write_relationships(
         &self,
         _: Request<WriteRelationshipsRequest>,
     ) -> Result<Response<WriteRelationshipsResponse>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 
     async fn delete_relationships(
         &self,
         _: Request<DeleteRelationshipsRequest>,
     ) -> Result<Response<DeleteRelationshipsResponse>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 
     async fn expand_permission_tree(
         &self,
         _: Request<ExpandPermissionTreeRequest>,
     ) -> Result<Response<ExpandPermissionTreeResponse>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 
     async fn import_bulk_relationships(
         &self,
         _: Request<Streaming<ImportBulkRelationshipsRequest>>,
     ) -> Result<Response<ImportBulkRelationshipsResponse>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 
     async fn export_bulk_relationships(
         &self,
         _: Request<ExportBulkRelationshipsRequest>,
     ) -> Result<Response<Self::ExportBulkRelationshipsStream>, Status> {
-        only_asked()
+        refuse_unsupported()
     }
 }
 
@@ -317,7 +325,7 @@ mod tests {
     #[tokio::test]
     async fn an_edge_that_loads_calls_no_name_wrong_that_its_store_may_have() {
         let questions = vec!["Document#can-view".parse().expect("valid")];
-        let edge = Edge::connect(Settings::new("test", questions, Node::start().await.ways)).expect("it begins");
+        let edge = Edge::connect(Settings::new("test", questions, Node::start().await.endpoints)).expect("it begins");
         let permissions = Permissions { shared: Arc::clone(&edge.shared) };
         let object =
             |of: &str| Some(ObjectReference { object_type: of.to_owned(), object_id: "ann@example.org".to_owned() });

@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 use tower::Service;
 
 use super::fast_path::FastPath;
-use super::keys::{CHECK, CHECKS, Keys, RESOURCES, SUBJECTS, is_grpc, shown};
+use super::keys::{CHECK, CHECKS, Keys, RESOURCES, SUBJECTS, is_grpc, presented_key};
 use crate::answer::NoAnswer;
 use crate::call_record::CallRecord;
 use crate::error_info::ErrorInfo;
@@ -66,7 +66,7 @@ impl Recorder {
     }
 
     /// The same for a connection from `peer`.
-    pub(super) fn of_peer(&self, peer: SocketAddr) -> Self {
+    pub(super) fn for_peer(&self, peer: SocketAddr) -> Self {
         Self { peer: Some(peer), ..self.clone() }
     }
 }
@@ -93,12 +93,12 @@ where
         let record = CallRecord::new(headers, is_gateway);
         let origin = Origin {
             uri: request.uri().clone(),
-            key: shown(headers).map(<[u8]>::to_vec),
+            key: presented_key(headers).map(<[u8]>::to_vec),
             peer: self.peer,
             // The client of a gateway chooses the content type, and an error of gRPC has the status that lets it pass.
             is_grpc: is_grpc(headers) && !audit.only_gateways && path != forward_auth::PATH,
         };
-        let answer = record.keep(self.services.call(request));
+        let answer = record.scope(self.services.call(request));
         Box::pin(async move {
             let (answer, record) = answer.await;
             let is_wanted = record.decisions.as_ref().map_or(record.what.is_some(), |it| it.is_wanted());
@@ -115,14 +115,14 @@ impl Audit {
     async fn record(&self, origin: &Origin, mut record: CallRecord, mut answer: Response<Body>) -> Response<Body> {
         let id: HeaderValue = record.request_id().clone();
         let decisions = record.decisions.take();
-        let of_call = || self.line(origin, &record, &id, &answer);
+        let call_line = || self.line(origin, &record, &id, &answer);
         match decisions {
-            _ if record.is_refused => self.log.write_refused(of_call),
-            None => self.log.write_later(None, &[of_call()]),
+            _ if record.is_refused => self.log.write_refused(call_line),
+            None => self.log.write_later(None, &[call_line()]),
             Some(decisions) => {
                 // Where another system decides, failures of this edge must not matter.
                 let is_required = decisions.is_required() && !record.is_shadow;
-                let lines = self.log.lines_of(decisions, of_call);
+                let lines = self.log.lines_of(decisions, call_line);
                 if !is_required {
                     self.log.write_later(None, &lines);
                 } else if let Err(error) = self.await_lines(&lines, &record).await {
@@ -192,7 +192,7 @@ impl Audit {
             forwarded: record.is_forwarded,
             outcome: if code == Code::Ok { Outcome::Done } else { Outcome::Refused },
             code: code_name(code),
-            reason: status.map(|status| ErrorInfo::of(&status).reason).filter(|reason| !reason.is_empty()),
+            reason: status.map(|status| ErrorInfo::from_status(&status).reason).filter(|reason| !reason.is_empty()),
             index: record.index,
             ..Line::new(if record.is_refused { Kind::Refused } else { Kind::Read }, caller)
         }

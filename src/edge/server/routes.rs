@@ -14,7 +14,7 @@ use http::{HeaderMap, StatusCode, header};
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_gate::authzen::{self, PublicAddress};
 use quorate_gate::forward_auth::{self, Origin};
-use quorate_gate::{ExtAuthz, Gate, PATIENCE, ReloadableRules, RuleWarning, RuleWarningKind};
+use quorate_gate::{DECISION_TIMEOUT, ExtAuthz, Gate, ReloadableRules, RuleWarning, RuleWarningKind};
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsServiceServer;
 use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
@@ -25,7 +25,7 @@ use super::fast_path::FastPath;
 use super::gateway_decider::GatewayDecider;
 use super::health::HealthService;
 use super::key_use::KeyUseService;
-use super::keys::{Keys, admit, is_grpc, shown};
+use super::keys::{Keys, admit, is_grpc, presented_key};
 use super::listener::EdgeListener;
 use super::metadata;
 use super::permissions::Permissions;
@@ -55,15 +55,15 @@ pub struct EdgeServices {
 
 /// Serves this port until the edge stops. Boxed, or the crate that awaits it would compile it once more.
 #[inline(never)]
-pub fn serve(edge: &Edge, listening: EdgeListener, front: &EdgeServices) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+pub fn serve(edge: &Edge, listening: EdgeListener, enabled: &EdgeServices) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let shared = Arc::clone(&edge.shared);
-    let services = services(&shared, front, listening.public_address());
-    let only_gateways = front.rules.is_some() && front.origin == Origin::RequestLine;
-    let services = Recorder::new(services, &shared, Keys::new(&front.keys, front.keyring.clone()), only_gateways);
-    let rules = front.rules.clone();
+    let services = services(&shared, enabled, listening.public_address());
+    let only_gateways = enabled.rules.is_some() && enabled.origin == Origin::RequestLine;
+    let services = Recorder::new(services, &shared, Keys::new(&enabled.keys, enabled.keyring.clone()), only_gateways);
+    let rules = enabled.rules.clone();
     Box::pin(async move {
         tokio::select! {
-            () = listening.serve_peers(move |peer| services.of_peer(peer), shared.stop.clone()) => {}
+            () = listening.serve_peers(move |peer| services.for_peer(peer), shared.stop.clone()) => {}
             never = rule_warnings::log(&shared, rules) => match never {},
         }
     })
@@ -71,47 +71,50 @@ pub fn serve(edge: &Edge, listening: EdgeListener, front: &EdgeServices) -> Pin<
 
 const UNKNOWN_ADDRESS: &str = "this edge does not know where clients reach it; start it with --advertise https://HOST";
 
-fn services(shared: &Arc<Shared>, front: &EdgeServices, address: Option<PublicAddress>) -> FastPath {
-    let known = Keys::new(&front.keys, front.keyring.clone());
+fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<PublicAddress>) -> FastPath {
+    let known = Keys::new(&enabled.keys, enabled.keyring.clone());
     let keys = middleware::from_fn_with_state(known.clone(), admit);
     let decider = GatewayDecider(Arc::clone(shared));
-    let gate = |rules: &Arc<ReloadableRules>| Arc::new(Gate::over(decider.clone(), Arc::clone(rules), PATIENCE));
-    let gate = front.rules.as_ref().map(gate);
-    if let (Some(gate), Origin::RequestLine) = (&gate, front.origin) {
+    let gate = |rules: &Arc<ReloadableRules>| {
+        Arc::new(Gate::with_reloadable_rules(decider.clone(), Arc::clone(rules), DECISION_TIMEOUT))
+    };
+    let gate = enabled.rules.as_ref().map(gate);
+    if let (Some(gate), Origin::RequestLine) = (&gate, enabled.origin) {
         // All paths then belong to the application. Any other route could let a request pass.
-        return FastPath::none(forward_auth::router(Arc::clone(gate), front.origin).layer(keys));
+        return FastPath::none(forward_auth::router(Arc::clone(gate), enabled.origin).layer(keys));
     }
     let permissions = PermissionsServiceServer::new(Permissions { shared: Arc::clone(shared) })
         .max_decoding_message_size(limits::MESSAGE_BYTES);
     let mut grpc =
-        Routes::new(permissions.clone()).add_service(KeyServiceServer::new(KeyUseService(front.keyring.clone())));
-    let watched = WatchedRules { shared: Arc::clone(shared), rules: front.rules.clone() };
+        Routes::new(permissions.clone()).add_service(KeyServiceServer::new(KeyUseService(enabled.keyring.clone())));
+    let watched = WatchedRules { shared: Arc::clone(shared), rules: enabled.rules.clone() };
     let mut http = Router::new().route("/metrics", get(metrics)).with_state(watched.clone());
-    if let (Some(gate), Some(rules)) = (gate, &front.rules) {
+    if let (Some(gate), Some(rules)) = (gate, &enabled.rules) {
         grpc = grpc.add_service(ExtAuthz::new(Arc::clone(&gate)));
         let questions = authzen::router(Arc::new(decider), Arc::clone(rules));
         let questions = questions.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_answerable));
         let of_store = Router::new().nest("/stores/{store}", questions.clone());
         let of_store = of_store.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_followed));
         http = http.merge(questions).merge(of_store);
-        http = http.merge(forward_auth::router(gate, front.origin));
+        http = http.merge(forward_auth::router(gate, enabled.origin));
     }
     let health = Routes::new(HealthServer::new(HealthService(Arc::clone(shared)))).into_axum_router().reset_fallback();
     let grpc = grpc.into_axum_router().layer(middleware::from_fn(only_grpc));
     // A follower receives everything that the edge holds, so a key for questions is not enough.
-    let below = DownstreamService { shared: Arc::clone(shared), keyring: front.keyring.clone(), key: shown };
-    let below = EdgeServiceServer::new(below).max_decoding_message_size(limits::MESSAGE_BYTES);
-    let below = Routes::new(below).into_axum_router().reset_fallback().layer(middleware::from_fn(only_grpc));
+    let downstream =
+        DownstreamService { shared: Arc::clone(shared), keyring: enabled.keyring.clone(), key: presented_key };
+    let downstream = EdgeServiceServer::new(downstream).max_decoding_message_size(limits::MESSAGE_BYTES);
+    let downstream = Routes::new(downstream).into_axum_router().reset_fallback().layer(middleware::from_fn(only_grpc));
     // Probes need no key.
     let mut probes: Router = Router::new()
         .route("/healthz", get(async || text(StatusCode::OK, "alive\n")))
         .route("/readyz", get(readyz))
         .with_state(watched)
         .merge(health.layer(middleware::from_fn(only_grpc)));
-    if front.rules.is_some() {
+    if enabled.rules.is_some() {
         probes = probes.merge(authzen::description(address.ok_or(UNKNOWN_ADDRESS)));
     }
-    FastPath::new(grpc.merge(http).layer(keys).merge(below).merge(probes), permissions, known)
+    FastPath::new(grpc.merge(http).layer(keys).merge(downstream).merge(probes), permissions, known)
 }
 
 /// gRPC responds with status 200 even to errors. A wrongly configured gateway must not take that for a permission.
@@ -182,7 +185,7 @@ async fn readyz(State(watched): State<WatchedRules>) -> Response {
 async fn metrics(State(watched): State<WatchedRules>) -> Response {
     let shared = &watched.shared;
     shared.observe();
-    shared.metrics.warned_of(&watched.warnings());
+    shared.metrics.set_rule_warnings(&watched.warnings());
     ([(header::CONTENT_TYPE, METRICS)], shared.metrics.text()).into_response()
 }
 
@@ -202,13 +205,13 @@ mod tests {
     /// The responses of an edge without a lease.
     async fn answers(origin: Origin, asked: &[(&str, &str)]) -> Vec<u16> {
         let questions = vec!["document#view".parse().expect("valid")];
-        let settings = Settings::new("test", questions, Node::start().await.ways);
+        let settings = Settings::new("test", questions, Node::start().await.endpoints);
         let edge = Edge::connect(settings).expect("it begins");
         let text = "[[rule]]\npath = \"/open\"\nopen = true\n";
         let rules = Arc::new(Rules::read("rules.toml", text).expect("valid"));
         let rules = Some(Arc::new(ReloadableRules::fixed(rules, Trust::Gateway).expect("without tokens")));
-        let front = EdgeServices { keys: Vec::new(), keyring: None, rules, origin };
-        let services = services(&edge.shared, &front, None);
+        let enabled = EdgeServices { keys: Vec::new(), keyring: None, rules, origin };
+        let services = services(&edge.shared, &enabled, None);
         let mut codes = Vec::new();
         for (path, kind) in asked {
             let request = http::Request::builder().uri(*path).header(header::CONTENT_TYPE, *kind).body(Body::empty());
@@ -243,13 +246,14 @@ mod tests {
         // A name that only stores of OpenFGA's models can have.
         const QUESTION: &str = r#"{"subject": {"type": "user", "id": "tom"}, "action": {"name": "view"},
             "resource": {"type": "Document", "id": "a"}}"#;
-        let ways = ClusterEndpoints { store: Some(MetadataValue::from_static("acme")), ..Node::start().await.ways };
-        let edge = Edge::connect(Settings::new("test", vec!["Document#view".parse().expect("valid")], ways));
+        let endpoints =
+            ClusterEndpoints { store: Some(MetadataValue::from_static("acme")), ..Node::start().await.endpoints };
+        let edge = Edge::connect(Settings::new("test", vec!["Document#view".parse().expect("valid")], endpoints));
         let edge = edge.expect("it begins");
         let rules = Arc::new(Rules::read("rules.toml", "").expect("valid"));
         let rules = Some(Arc::new(ReloadableRules::fixed(rules, Trust::Gateway).expect("without tokens")));
-        let front = EdgeServices { keys: vec!["key".to_owned()], keyring: None, rules, origin: Origin::Original };
-        let services = services(&edge.shared, &front, Some("https://edge.example".parse().expect("valid")));
+        let enabled = EdgeServices { keys: vec!["key".to_owned()], keyring: None, rules, origin: Origin::Original };
+        let services = services(&edge.shared, &enabled, Some("https://edge.example".parse().expect("valid")));
         let ask = async |request: http::Request<Body>| {
             services.clone().oneshot(request).await.unwrap_or_else(|never| match never {}).status().as_u16()
         };

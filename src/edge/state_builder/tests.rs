@@ -19,42 +19,42 @@ fn is_not_held(answer: &Result<Decision, CheckError>) -> bool {
 }
 
 fn fed(tuples: &[&str]) -> StateBuilder {
-    let mut feed = StateBuilder::default();
+    let mut builder = StateBuilder::default();
     let messages = [following(false), sent(5, SCHEMA, &RELATIONS, true), page(3, tuples), loaded(5)];
-    take(&mut feed, messages).expect("in order");
-    feed
+    take(&mut builder, messages).expect("in order");
+    builder
 }
 
 #[test]
 fn a_state_is_there_when_all_of_it_is_and_follows_the_log() {
-    let mut feed = StateBuilder::default();
-    take(&mut feed, [following(false), sent(5, SCHEMA, &RELATIONS, true), page(3, &["document:a#viewer@user:tom"])])
+    let mut builder = StateBuilder::default();
+    take(&mut builder, [following(false), sent(5, SCHEMA, &RELATIONS, true), page(3, &["document:a#viewer@user:tom"])])
         .expect("in order");
-    assert!(feed.state().is_none() && feed.held().is_none(), "half of a scope is none");
-    take(&mut feed, [page(4, &["document:a#viewer@team:x#member"]), loaded(5)]).expect("in order");
-    let first = feed.state().expect("it is whole");
+    assert!(builder.state().is_none() && builder.held().is_none(), "half of a scope is none");
+    take(&mut builder, [page(4, &["document:a#viewer@team:x#member"]), loaded(5)]).expect("in order");
+    let first = builder.state().expect("it is whole");
     assert_eq!((first.revision().index(), first.zookie.lineage, first.size.relationships), (5, LINEAGE, 2));
     assert!(is_allowed(&first, "document:a#view@user:tom") && !is_allowed(&first, "document:a#view@user:amy"));
-    assert!(feed.state().is_none(), "it is given once");
+    assert!(builder.state().is_none(), "it is given once");
 
-    take(&mut feed, [changes(7, &["-document:a#viewer@user:tom", "+team:x#member@user:amy"])]).expect("in order");
-    let second = feed.state().expect("something changed");
+    take(&mut builder, [changes(7, &["-document:a#viewer@user:tom", "+team:x#member@user:amy"])]).expect("in order");
+    let second = builder.state().expect("something changed");
     assert_eq!(second.revision().index(), 7);
     assert!(!is_allowed(&second, "document:a#view@user:tom") && is_allowed(&second, "document:a#view@user:amy"));
     assert!(is_allowed(&first, "document:a#view@user:tom"), "a state stays as it is");
 
-    take(&mut feed, [progress(9)]).expect("in order");
-    let third = feed.state().expect("an index is news");
+    take(&mut builder, [progress(9)]).expect("in order");
+    let third = builder.state().expect("an index is news");
     assert_eq!((third.revision().index(), third.time.0), (9, 2000));
-    assert_eq!(feed.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 9)));
+    assert_eq!(builder.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 9)));
 }
 
 #[test]
 fn only_relationships_and_schemas_count_as_a_change() {
-    let mut feed = fed(&["document:a#viewer@user:tom"]);
+    let mut builder = fed(&["document:a#viewer@user:tom"]);
     let mut changed = |messages: Vec<Message>| {
-        take(&mut feed, messages).expect("in order");
-        feed.state().expect("news").changed.index()
+        take(&mut builder, messages).expect("in order");
+        builder.state().expect("news").changed.index()
     };
     assert_eq!(changed(vec![progress(7)]), 5);
     assert_eq!(changed(vec![following(true), sent(7, SCHEMA, &RELATIONS, false), loaded(8)]), 5, "the next stream");
@@ -66,61 +66,61 @@ fn only_relationships_and_schemas_count_as_a_change() {
 
 #[test]
 fn what_is_not_sent_is_not_held_rather_than_absent() {
-    let mut feed = StateBuilder::default();
+    let mut builder = StateBuilder::default();
     let messages = [
         following(false),
         sent(5, SCHEMA, &["document#viewer"], true),
         page(3, &["document:a#viewer@user:tom"]),
         loaded(5),
     ];
-    take(&mut feed, messages).expect("in order");
-    let state = feed.state().expect("it is whole");
+    take(&mut builder, messages).expect("in order");
+    let state = builder.state().expect("it is whole");
     let answer = state.check(&question("document:a#view@user:tom"), &Budget::default());
     assert!(is_not_held(&answer), "who knows whether tom is banned: {answer:?}");
 }
 
 #[test]
 fn what_is_sent_no_more_is_held_no_more() {
-    let mut feed = fed(&["document:a#viewer@user:tom"]);
-    take(&mut feed, [sent(6, SCHEMA, &["document#viewer"], false)]).expect("it may send less");
-    let state = feed.state().expect("news");
+    let mut builder = fed(&["document:a#viewer@user:tom"]);
+    take(&mut builder, [sent(6, SCHEMA, &["document#viewer"], false)]).expect("it may send less");
+    let state = builder.state().expect("news");
     assert!(is_not_held(&state.check(&question("document:a#view@user:tom"), &Budget::default())));
     assert!(is_allowed(&state, "document:a#viewer@user:tom"));
 }
 
 #[test]
 fn a_schema_is_in_force_from_its_index_on_and_may_bring_everything_anew() {
-    let mut feed = fed(&["document:a#viewer@user:tom", "document:a#banned@user:tom"]);
-    let first = feed.state().expect("whole");
+    let mut builder = fed(&["document:a#viewer@user:tom", "document:a#banned@user:tom"]);
+    let first = builder.state().expect("whole");
     assert!(!is_allowed(&first, "document:a#view@user:tom"));
     let without_bans = SCHEMA.replace("viewer - banned", "viewer");
-    take(&mut feed, [sent(8, &without_bans, &RELATIONS, false)]).expect("in order");
-    let second = feed.state().expect("a schema is news");
+    take(&mut builder, [sent(8, &without_bans, &RELATIONS, false)]).expect("in order");
+    let second = builder.state().expect("a schema is news");
     assert_eq!(second.revision().index(), 8);
     assert!(is_allowed(&second, "document:a#view@user:tom"));
 
-    take(&mut feed, [sent(9, SCHEMA, &RELATIONS, true), progress(10)]).expect("in order");
-    assert!(feed.state().is_none(), "the state stays where it is until the next one is whole");
-    take(&mut feed, [page(9, &["document:a#viewer@user:amy"]), loaded(11)]).expect("in order");
-    let third = feed.state().expect("whole");
+    take(&mut builder, [sent(9, SCHEMA, &RELATIONS, true), progress(10)]).expect("in order");
+    assert!(builder.state().is_none(), "the state stays where it is until the next one is whole");
+    take(&mut builder, [page(9, &["document:a#viewer@user:amy"]), loaded(11)]).expect("in order");
+    let third = builder.state().expect("whole");
     assert_eq!(third.revision().index(), 11);
     assert!(is_allowed(&third, "document:a#view@user:amy") && !is_allowed(&third, "document:a#view@user:tom"));
 }
 
 #[test]
 fn a_stream_continues_what_is_held_and_nothing_else() {
-    let mut feed = fed(&["document:a#viewer@user:tom"]);
-    take(&mut feed, [following(true), sent(5, SCHEMA, &RELATIONS, false), loaded(5)]).expect("it is held");
-    take(&mut feed, [changes(6, &["+document:b#viewer@user:tom"])]).expect("in order");
-    assert!(is_allowed(&feed.state().expect("news"), "document:a#view@user:tom"));
+    let mut builder = fed(&["document:a#viewer@user:tom"]);
+    take(&mut builder, [following(true), sent(5, SCHEMA, &RELATIONS, false), loaded(5)]).expect("it is held");
+    take(&mut builder, [changes(6, &["+document:b#viewer@user:tom"])]).expect("in order");
+    assert!(is_allowed(&builder.state().expect("news"), "document:a#view@user:tom"));
     let refused =
-        |feed: &mut StateBuilder, message| matches!(take(feed, [message]), Err(StateBuilderError::OutOfOrder(_)));
+        |builder: &mut StateBuilder, message| matches!(take(builder, [message]), Err(StateBuilderError::OutOfOrder(_)));
     assert!(refused(&mut StateBuilder::default(), following(true)), "nothing is held");
     let elsewhere = Message::Following(Following { lineage: LINEAGE + 1, store: 1, continues: true });
-    assert!(refused(&mut feed, elsewhere), "it is of another cluster");
-    take(&mut feed, [Message::Following(Following { lineage: LINEAGE + 1, store: 1, continues: false })])
+    assert!(refused(&mut builder, elsewhere), "it is of another cluster");
+    take(&mut builder, [Message::Following(Following { lineage: LINEAGE + 1, store: 1, continues: false })])
         .expect("anew");
-    assert!(feed.held().is_none());
+    assert!(builder.held().is_none());
 }
 
 #[test]
@@ -161,33 +161,33 @@ fn what_comes_out_of_order_or_is_not_understood_is_refused() {
 /// Expirations use the clock that is ahead, and so the earlier of the two times.
 #[test]
 fn what_expires_ends_by_the_clusters_time_too() {
-    let in_an_hour = crate::clock::of_day().0 + 3_600_000;
-    let mut feed = fed(&[&format!("document:a#viewer@user:tom until {in_an_hour}")]);
-    assert!(is_allowed(&feed.state().expect("whole"), "document:a#view@user:tom"));
-    take(&mut feed, [Message::Progress(Progress { index: 6, time_ms: in_an_hour })]).expect("in order");
-    assert!(!is_allowed(&feed.state().expect("news"), "document:a#view@user:tom"));
-    let mut feed = fed(&["document:a#viewer@user:tom until 1001"]);
-    assert!(!is_allowed(&feed.state().expect("whole"), "document:a#view@user:tom"), "this clock is ahead");
+    let in_an_hour = crate::clock::wall_time().0 + 3_600_000;
+    let mut builder = fed(&[&format!("document:a#viewer@user:tom until {in_an_hour}")]);
+    assert!(is_allowed(&builder.state().expect("whole"), "document:a#view@user:tom"));
+    take(&mut builder, [Message::Progress(Progress { index: 6, time_ms: in_an_hour })]).expect("in order");
+    assert!(!is_allowed(&builder.state().expect("news"), "document:a#view@user:tom"));
+    let mut builder = fed(&["document:a#viewer@user:tom until 1001"]);
+    assert!(!is_allowed(&builder.state().expect("whole"), "document:a#view@user:tom"), "this clock is ahead");
 }
 
 #[test]
 fn modes_are_part_of_a_state() {
-    let mut feed = fed(&[]);
+    let mut builder = fed(&[]);
     let document = TypeName::new("document").expect("valid");
-    assert_eq!(feed.state().expect("whole").modes.of_unknown(&document), EnforcementMode::Enforce);
+    assert_eq!(builder.state().expect("whole").modes.of_unknown(&document), EnforcementMode::Enforce);
     let modes = |mode| {
         let setting = TypeMode { resource_type: "document".to_owned(), mode, share: 10_000 };
         Message::Modes(PointModes { index: 6, modes: vec![setting] })
     };
-    take(&mut feed, [modes(PointMode::Shadow.into())]).expect("in order");
-    assert_eq!(feed.state().expect("news").modes.of_unknown(&document), EnforcementMode::Shadow);
-    let later = take(&mut feed, [modes(9)]).expect_err("a mode of later versions");
+    take(&mut builder, [modes(PointMode::Shadow.into())]).expect("in order");
+    assert_eq!(builder.state().expect("news").modes.of_unknown(&document), EnforcementMode::Shadow);
+    let later = take(&mut builder, [modes(9)]).expect_err("a mode of later versions");
     assert!(matches!(later, StateBuilderError::NotUnderstood(_)), "{later}");
 }
 
 /// During a rollout, the edge uses the same schema for each subject as a node.
 #[test]
-fn a_rollout_judges_its_share() {
+fn a_rollout_decides_for_its_share() {
     let version = quorate_core::model::SchemaVersionId::new(Revision::new(6), SCHEMA);
     let without_bans = SCHEMA.replace("viewer - banned", "viewer");
     let with_rollout = |share| match sent(7, SCHEMA, &RELATIONS, false) {
@@ -204,9 +204,9 @@ fn a_rollout_judges_its_share() {
         other => other,
     };
     for (share, expected) in [(0, false), (10_000, true)] {
-        let mut feed = fed(&["document:a#viewer@user:tom", "document:a#banned@user:tom"]);
-        take(&mut feed, [with_rollout(share)]).expect("in order");
-        assert_eq!(is_allowed(&feed.state().expect("news"), "document:a#view@user:tom"), expected, "{share}");
+        let mut builder = fed(&["document:a#viewer@user:tom", "document:a#banned@user:tom"]);
+        take(&mut builder, [with_rollout(share)]).expect("in order");
+        assert_eq!(is_allowed(&builder.state().expect("news"), "document:a#view@user:tom"), expected, "{share}");
     }
     assert!(take(&mut fed(&[]), [with_rollout(10_001)]).is_err());
 }

@@ -66,9 +66,9 @@ pub(super) async fn several<D: Decide>(
     // Checked before the questions are made: each takes more memory than its text.
     if items.len() > limits::CHECKS_PER_BULK {
         let found = items.len();
-        let most = limits::CHECKS_PER_BULK;
+        let max_checks = limits::CHECKS_PER_BULK;
         return Err(Refusal::malformed(format!(
-            "the request has {found} evaluations, but the limit is {most}; split it"
+            "the request has {found} evaluations, but the limit is {max_checks}; split it"
         )));
     }
     let until = until(fields)?;

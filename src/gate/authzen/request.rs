@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::reply::Refusal;
 use crate::decide::{Cause, DecisionError};
-use crate::id_encoding::to_id_of;
+use crate::id_encoding::to_id_in;
 
 /// The fields of an object.
 #[derive(Debug, Clone)]
@@ -215,7 +215,7 @@ pub(super) fn question(
 /// The object of an entity.
 pub(super) fn object(language: Language, entity: &Entity) -> Result<ObjectRef, DecisionError> {
     let malformed = |error: NameError| DecisionError::new(Cause::Malformed, error.to_string());
-    let object_id = to_id_of(language, &entity.id).map_err(malformed)?;
+    let object_id = to_id_in(language, &entity.id).map_err(malformed)?;
     Ok(ObjectRef { object_type: object_type(language, &entity.kind)?, object_id })
 }
 

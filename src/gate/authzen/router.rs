@@ -38,21 +38,21 @@ pub fn description(address: Result<PublicAddress, &'static str>) -> Router {
         .route(CONFIGURATION, get(async move || configuration(&address, "").map(Body::from)))
 }
 
-/// Serves AuthZEN with the answers of `decide`; `rulebook` maps actions to permissions.
-pub fn router<D: Decide + 'static>(decide: Arc<D>, rulebook: Arc<ReloadableRules>) -> Router {
+/// Serves AuthZEN with the answers of `decide`; `rules` maps actions to permissions.
+pub fn router<D: Decide + 'static>(decide: Arc<D>, rules: Arc<ReloadableRules>) -> Router {
     Endpoint::ALL.into_iter().fold(Router::new(), |router, endpoint| {
         let decide = Arc::clone(&decide);
-        let rulebook = Arc::clone(&rulebook);
+        let rules = Arc::clone(&rules);
         let handle = async move |request: Request<Body>| {
             let (parts, body) = request.into_parts();
             let response = match to_bytes(body, limits::MESSAGE_BYTES).await {
                 Ok(text) => {
-                    let rules = Arc::clone(&rulebook.current().rules);
+                    let rules = Arc::clone(&rules.current().rules);
                     answer(&decide, rules.actions(), endpoint, &parts.headers, &text).await
                 }
                 Err(_) => {
-                    let most = limits::MESSAGE_BYTES >> 20;
-                    let message = format!("the body is incomplete, or longer than the limit of {most} MiB");
+                    let max_mib = limits::MESSAGE_BYTES >> 20;
+                    let message = format!("the body is incomplete, or longer than the limit of {max_mib} MiB");
                     let mut response = Refusal::malformed(message).into_response();
                     response.headers_mut().extend(parts.headers.get(REQUEST_ID).map(|id| (REQUEST_ID, id.clone())));
                     response

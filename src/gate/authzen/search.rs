@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::reply::{Refusal, Reply};
 use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
 use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QuestionContext};
-use crate::id_encoding::from_id_of;
+use crate::id_encoding::from_id_in;
 
 /// The results. The page comes first, as the protocol recommends.
 #[derive(Serialize)]
@@ -148,7 +148,7 @@ fn page(Paging { limit, token }: Paging) -> Page {
 /// The reply for the entities found.
 fn entities(language: Language, kind: &str, found: Result<FoundObjects, DecisionError>) -> Result<Reply, Refusal> {
     let FoundObjects { ids, everybody_but, next, zookie } = nothing_if_unknown(found)?;
-    let name = |id: &ObjectId| from_id_of(language, id);
+    let name = |id: &ObjectId| from_id_in(language, id);
     let names = |ids: &[ObjectId]| ids.iter().map(name).collect::<Vec<_>>();
     let context = everybody_but.map(|but| json!({ "everybody": true, "except": names(&but) }));
     let results: Vec<_> = ids.iter().map(|id| FoundEntity { r#type: kind, id: name(id) }).collect();

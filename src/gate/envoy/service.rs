@@ -90,7 +90,7 @@ impl<D: Decide + 'static> UnaryService<CheckRequest> for ExtAuthz<D> {
             let headers = headers(&http);
             let host = Some(http.host.as_str()).filter(|host| !host.is_empty());
             let original = OriginalRequest { method: &http.method, target: &http.path, host, headers: &headers };
-            let verdict = gate.judge(&original).await;
+            let verdict = gate.decide(&original).await;
             Ok(Response::new(answer(grant(verdict, &original))))
         })
     }

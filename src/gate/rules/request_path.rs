@@ -42,7 +42,7 @@ pub(crate) fn parts(target: &str, lenient: bool) -> Result<Vec<String>, Ambiguou
     let part = |(at, part): (usize, &&str)| {
         let text = unescape(part).filter(|text| !text.chars().any(char::is_control) && !part.contains('#'));
         let text = text.ok_or(AmbiguousPath::Broken)?;
-        match oddity(&text, at == last) {
+        match ambiguity(&text, at == last) {
             Some(odd) if !lenient => Err(odd),
             Some(_) | None => Ok(text),
         }
@@ -50,7 +50,7 @@ pub(crate) fn parts(target: &str, lenient: bool) -> Result<Vec<String>, Ambiguou
     parts.iter().enumerate().map(part).collect()
 }
 
-fn oddity(part: &str, is_last: bool) -> Option<AmbiguousPath> {
+fn ambiguity(part: &str, is_last: bool) -> Option<AmbiguousPath> {
     // Some servers treat `..;x` as `..`.
     let name = part.split(';').next().unwrap_or_default();
     if part.is_empty() && !is_last {

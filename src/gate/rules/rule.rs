@@ -109,7 +109,7 @@ impl Rule {
     }
 
     /// The methods to which it applies, if it matches this path and is not for all methods.
-    pub(super) fn methods_of(&self, path: &[String]) -> Vec<&str> {
+    pub(super) fn read_methods(&self, path: &[String]) -> Vec<&str> {
         if self.pattern.find(path).is_none() {
             return Vec::new();
         }

@@ -90,7 +90,7 @@ impl Rules {
             let method = example.method.as_str();
             let target = example.target.as_str();
             let (mapped, rule) = rules.map(method, target, host, &example.headers, &Claims::new(&find));
-            example.judge(&mapped, rule).map_err(|wrong| wrong.in_file(file, text))?;
+            example.verify(&mapped, rule).map_err(|wrong| wrong.in_file(file, text))?;
         }
         Ok(rules)
     }
@@ -166,12 +166,12 @@ impl Rules {
             };
             return (mapped, Some((rule, *line)));
         }
-        (RuleResult::Refused(self.why_none(&path)), None)
+        (RuleResult::Refused(self.no_match_reason(&path)), None)
     }
 
     /// Why no rule applies to a request with this path.
-    fn why_none(&self, path: &[String]) -> String {
-        let methods: BTreeSet<&str> = self.rules.iter().flat_map(|rule| rule.methods_of(path)).collect();
+    fn no_match_reason(&self, path: &[String]) -> String {
+        let methods: BTreeSet<&str> = self.rules.iter().flat_map(|rule| rule.read_methods(path)).collect();
         if methods.is_empty() {
             return "no rule matches this path".to_owned();
         }
@@ -307,7 +307,7 @@ impl Example {
 
     /// Compares `mapped`, which the rules made of the request, with the expected question. `rule` is the one that
     /// matched, with the line where it begins.
-    pub(super) fn judge(&self, mapped: &RuleResult, rule: Option<(&Rule, usize)>) -> Result<(), SpannedError> {
+    pub(super) fn verify(&self, mapped: &RuleResult, rule: Option<(&Rule, usize)>) -> Result<(), SpannedError> {
         let (found, why) = match mapped {
             RuleResult::Open => ("open".to_owned(), ""),
             RuleResult::Question { item, .. } => {

@@ -35,7 +35,7 @@ impl<'i> Table<'i> {
         })
     }
 
-    fn of(value: Spanned<DeValue<'i>>, name: &str) -> Result<Self, SpannedError> {
+    fn from_value(value: Spanned<DeValue<'i>>, name: &str) -> Result<Self, SpannedError> {
         let at = value.span().start;
         match value.into_inner() {
             DeValue::Table(entries) => Ok(Self { at, entries }),
@@ -78,14 +78,14 @@ impl<'i> Table<'i> {
     /// A table of texts; empty if it is missing.
     pub(super) fn named(&mut self, name: &str) -> Result<Vec<(String, Placed<String>)>, SpannedError> {
         let Some(value) = self.entries.remove(name) else { return Ok(Vec::new()) };
-        let entries = Self::of(value, name)?.entries;
+        let entries = Self::from_value(value, name)?.entries;
         entries.into_iter().map(|(key, value)| Ok((key.into_inner().into_owned(), as_text(value, name)?))).collect()
     }
 
     /// A table of values as JSON has them; empty if it is missing.
     pub(super) fn json(&mut self, name: &str) -> Result<Map<String, Value>, SpannedError> {
         let Some(value) = self.entries.remove(name) else { return Ok(Map::new()) };
-        as_object(Self::of(value, name)?.entries, name)
+        as_object(Self::from_value(value, name)?.entries, name)
     }
 
     /// A text, or a table of texts.
@@ -98,7 +98,7 @@ impl<'i> Table<'i> {
 
     /// A table; `None` if it is missing.
     pub(super) fn table(&mut self, name: &str) -> Result<Option<Self>, SpannedError> {
-        self.entries.remove(name).map(|value| Self::of(value, name)).transpose()
+        self.entries.remove(name).map(|value| Self::from_value(value, name)).transpose()
     }
 
     /// Tables that are each headed by `[[name]]`.
@@ -106,7 +106,7 @@ impl<'i> Table<'i> {
         let Some(value) = self.entries.remove(name) else { return Ok(Vec::new()) };
         let at = value.span().start;
         match value.into_inner() {
-            DeValue::Array(values) => values.into_iter().map(|value| Self::of(value, name)).collect(),
+            DeValue::Array(values) => values.into_iter().map(|value| Self::from_value(value, name)).collect(),
             other => Err(mistyped(at, name, "headed by two brackets on each side", &other)),
         }
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use backends::{Backends, ServedRequest};
-use gateway::{Gateway, Kind, PATIENCE};
+use gateway::{Gateway, Kind, TIMEOUT};
 
 /// The longest time in which a gateway must refuse a request while the edge hangs.
 const HUNG: Duration = Duration::from_millis(1_500);
@@ -72,7 +72,7 @@ impl Tokens {
 }
 
 /// Sends requests through a gateway of this kind, if it is installed.
-async fn everything_is_judged(kind: Kind) {
+async fn everything_is_decided(kind: Kind) {
     let Some(program) = kind.program() else {
         let required = std::env::var("QUORATE_GATEWAYS_REQUIRED").unwrap_or_default();
         let name = format!("{kind:?}").to_lowercase();
@@ -93,7 +93,7 @@ async fn everything_is_judged(kind: Kind) {
     for case in groups.iter().flatten() {
         try_case(&gateway, &sites, case, kind).await;
     }
-    paths_are_judged(&gateway, &sites, &tokens, kind).await;
+    paths_are_decided(&gateway, &sites, &tokens, kind).await;
     let addresses = sites.addresses();
     assert!(!addresses.is_empty() && addresses.iter().all(|at| at == "127.0.0.1"), "{kind:?}: {addresses:?}");
     nothing_passes_without_an_answer(&gateway, &sites, &tokens, kind).await;
@@ -109,7 +109,7 @@ async fn try_case(gateway: &Gateway, sites: &Backends, case: &Case<'_>, kind: Ki
     let protocols: Vec<&str> = served.iter().flat_map(ServedRequest::protocols).collect();
     assert!(protocols.iter().all(|protocol| is_of_websockets(protocol)), "{about}");
     assert_eq!(code == 101, !protocols.is_empty(), "{about}");
-    // The application must serve the host that was judged.
+    // The application must serve the host that was decided about.
     let host = host(line, headers).trim_end_matches('.');
     let heard = served.iter().flat_map(|request| request.hears("host"));
     assert!(heard.map(|heard| heard.trim_end_matches('.')).eq(served.iter().map(|_| host)), "{about}, expected {host}");
@@ -136,8 +136,8 @@ fn is_of_websockets(protocol: &str) -> bool {
 /// The host that a request is for. One in the target counts more than the header (RFC 9112, section 3.2.2).
 fn host<'a>(line: &'a str, headers: &[(&str, &'a str)]) -> &'a str {
     let of_target = line.split_once("://").and_then(|(_, rest)| rest.split('/').next());
-    let of_header = headers.iter().find(|(name, _)| *name == "Host").map(|(_, value)| *value);
-    of_target.or(of_header).unwrap_or("shop.example.com")
+    let token_from_header = headers.iter().find(|(name, _)| *name == "Host").map(|(_, value)| *value);
+    of_target.or(token_from_header).unwrap_or("shop.example.com")
 }
 
 fn ordinary(tokens: &Tokens) -> Vec<Case<'_>> {
@@ -296,7 +296,7 @@ fn other_protocols(tokens: &Tokens) -> Vec<Case<'_>> {
 }
 
 /// However the gateway reads these paths, the application must not serve an order without a question about it.
-async fn paths_are_judged(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
+async fn paths_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
     for path in [
         "/orders/7/../8",
         "/orders/7/%2e%2e/8",
@@ -344,7 +344,7 @@ async fn nothing_passes_without_an_answer(gateway: &Gateway, sites: &Backends, t
     }
     drop(silent);
     while tokio::net::TcpStream::connect(sites.decider).await.is_ok() {
-        assert!(begun.elapsed() < PATIENCE, "the port stays open");
+        assert!(begun.elapsed() < TIMEOUT, "the port stays open");
         tokio::task::yield_now().await;
     }
     for path in ["/orders/7", "/health"] {
@@ -363,7 +363,7 @@ macro_rules! gateways {
         $(
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $test() {
-                everything_is_judged(Kind::$kind).await;
+                everything_is_decided(Kind::$kind).await;
             }
         )*
     };

@@ -149,7 +149,8 @@ impl AuditSection {
     }
 
     fn policy(&self) -> Result<AuditPolicy, ConfigError> {
-        let names = |key: &str, names: &[String]| NameSet::new(names).map_err(|problem| invalid(key, problem));
+        let names =
+            |key: &str, names: &[String]| NameSet::new(names).map_err(|problem| invalid(key, problem.to_string()));
         let types = names("audit.types", &self.types)?;
         if self.checks_required && types.is_empty() {
             const PROBLEM: &str = "is true, but no type is recorded; name the types in audit.types, or * for all";

@@ -3,7 +3,7 @@
 //! A path comes from the state that the decision came from. It never changes an answer: if it cannot be found in time,
 //! the line says so.
 
-use quorate_audit::PATH_ROOM;
+use quorate_audit::PATH_LIMITS;
 use quorate_core::engine::{Budget, CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error};
 use quorate_runtime::request_attributes::with_decisions;
@@ -41,7 +41,7 @@ impl CheckService {
             let budget = Budget::on_behalf_of(cancel_token.clone());
             let explained = |(place, item): &Unexplained| {
                 let ready = part.ready(part.version(item)).ok()?;
-                Some((*place, part.explained(&ready, item, PATH_ROOM, &budget).ok()?.explained?))
+                Some((*place, part.explained(&ready, item, PATH_LIMITS, &budget).ok()?.explained?))
             };
             Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
         };

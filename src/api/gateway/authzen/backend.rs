@@ -389,7 +389,7 @@ fn decision(found: Permissionship, partial: Option<PartialCaveatInfo>) -> Result
 pub(super) fn unanswered(status: &Status) -> DecisionError {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
-    let cause = Cause::of_call(status.code(), &reason);
+    let cause = Cause::from_status(status.code(), &reason);
     DecisionError { cause, message: status.message().to_owned(), retry_after }
 }
 
@@ -436,7 +436,7 @@ mod tests {
             E::RateLimited,
             E::Internal,
         ] {
-            assert_eq!(unanswered(&to_status(Error::new(code, "why"))).cause, Cause::of(code), "{code:?}");
+            assert_eq!(unanswered(&to_status(Error::new(code, "why"))).cause, Cause::from_code(code), "{code:?}");
         }
     }
 }

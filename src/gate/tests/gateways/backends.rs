@@ -93,7 +93,8 @@ impl Backends {
         std::fs::write(&file, documented("rules.toml")).expect("writable");
         std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");
         let rules = Arc::new(ReloadableRules::load(&file, Trust::Verify).expect("valid"));
-        let gate = Arc::new(Gate::over(FixedDecider::allowing(&ALLOWED), rules, Duration::from_millis(200)));
+        let gate =
+            Arc::new(Gate::with_reloadable_rules(FixedDecider::allowing(&ALLOWED), rules, Duration::from_millis(200)));
         let (decider, deciding) = begin_deciding(kind, Arc::clone(&gate));
         Self { application, decider, signer, gate, deciding: Mutex::new(Some(deciding)), served, _rules: folder }
     }

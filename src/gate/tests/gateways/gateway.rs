@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use super::backends::Backends;
 
 /// The longest time for a gateway to start, or to respond.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The folder of the published configurations.
 pub(super) const DOCUMENTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples/gateways");
 
@@ -106,11 +106,11 @@ impl Gateway {
         let begun = Instant::now();
         while TcpStream::connect(address).await.is_err() {
             let ended = gateway.process.try_wait().expect("a child can be asked");
-            assert!(ended.is_none() && begun.elapsed() < PATIENCE, "{kind:?} does not listen: {ended:?}");
+            assert!(ended.is_none() && begun.elapsed() < TIMEOUT, "{kind:?} does not listen: {ended:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         // Traefik listens before it has read its configuration.
-        while gateway.send("GET /health HTTP/1.1", &[], "").await == 404 && begun.elapsed() < PATIENCE {
+        while gateway.send("GET /health HTTP/1.1", &[], "").await == 404 && begun.elapsed() < TIMEOUT {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         gateway
@@ -138,7 +138,7 @@ impl Gateway {
             connection.read_line(&mut status).await?;
             std::io::Result::Ok(status)
         };
-        let status = tokio::time::timeout(PATIENCE, exchange).await.expect("an answer in time").expect("an answer");
+        let status = tokio::time::timeout(TIMEOUT, exchange).await.expect("an answer in time").expect("an answer");
         let code = status.split(' ').nth(1).and_then(|code| code.trim().parse().ok());
         code.unwrap_or_else(|| panic!("{line}: no answer of HTTP: {status:?}"))
     }
