@@ -124,9 +124,15 @@ impl Failure {
 
     /// Removes a location from the front of the message, such as a place in the request, which the user does not see.
     #[must_use]
-    pub(super) fn not_at(mut self, place: &str) -> Self {
-        if let Some(rest) = self.message.strip_prefix(place) {
-            self.message = rest.to_owned();
+    pub(super) fn not_at(self, place: &str) -> Self {
+        self.replace_prefix(place, "")
+    }
+
+    /// Rewords the front of the message, if that is `old`.
+    #[must_use]
+    pub(super) fn replace_prefix(mut self, old: &str, new: &str) -> Self {
+        if let Some(rest) = self.message.strip_prefix(old) {
+            self.message = format!("{new}{rest}");
         }
         self
     }

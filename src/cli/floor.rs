@@ -10,8 +10,9 @@ use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use super::failure::{Exit, Failure};
 use super::relationship_syntax::parse_type;
 use crate::cli::call_error::CallError;
-use crate::cli::connection::{Connection, parse_duration};
+use crate::cli::connection::Connection;
 use crate::cli::consistency::fully_consistent;
+use crate::cli::duration::parse_timeout;
 use crate::cli::output::{Output, note, table};
 use crate::model::TypeName;
 use crate::wire::authzed::v1::ReflectSchemaRequest;
@@ -101,7 +102,7 @@ pub(super) fn parse_assignment(text: &str) -> Result<FloorAssignment, String> {
         text.rsplit_once('=').ok_or("write it as TYPE=fully-consistent or TYPE=TIME, for example catalog=5s")?;
     let least = match floor {
         FULLY_CONSISTENT => Least::FullyConsistent(true),
-        time => parse_duration(time).map(to_least).map_err(|rule| format!("{rule}, or use {FULLY_CONSISTENT}"))?,
+        time => parse_timeout(time).map(to_least).map_err(|rule| format!("{rule}, or use {FULLY_CONSISTENT}"))?,
     };
     Ok(FloorAssignment { object_type: parse_type(name).map_err(|error| error.to_string())?, least })
 }

@@ -1,5 +1,6 @@
 //! The idempotency key of a write: with it, the write takes effect once, however often it is sent.
 
+use quorate_client::internal::{random_idempotency_key, to_metadata};
 use tonic::metadata::{Ascii, MetadataValue};
 
 use super::call_error::CallError;
@@ -35,9 +36,7 @@ pub(super) struct WriteKey {
 impl WriteKey {
     /// Creates a new random key.
     pub(super) fn random() -> Self {
-        let number: u128 = rand::random();
-        let key = IdempotencyKey::new(&format!("{number:032x}")).expect("hexadecimal digits are printable");
-        Self { key, is_repeated: false }
+        Self { key: random_idempotency_key(), is_repeated: false }
     }
 
     /// Derives the key from `parts`, in this order: the same parts always give the same key.
@@ -64,19 +63,20 @@ impl WriteKey {
 
     /// The key as request metadata.
     pub(super) fn to_metadata(&self) -> MetadataValue<Ascii> {
-        self.key.as_str().parse().expect("what is printable can be metadata")
+        to_metadata(&self.key)
     }
 
     /// Explains why the write failed: that nothing was written if that is certain, and how to continue if its outcome is
     /// unknown.
     pub(super) fn explain(&self, error: CallError) -> Failure {
-        let had_no_effect = error.had_no_effect();
-        let mut failure = Failure::from(error);
-        if had_no_effect && !self.is_repeated {
-            // A node cannot know that there was no earlier attempt.
-            failure = failure.not_at("nothing was written by this attempt: ");
+        // A node cannot know that there was no earlier attempt.
+        let wrote_nothing = error.was_not_served() && !self.is_repeated;
+        let is_stated = error.stated_effect().is_some();
+        let failure = Failure::from(error);
+        if wrote_nothing && is_stated {
+            return failure.replace_prefix("nothing was written by this attempt: ", NOTHING_WRITTEN);
         }
-        if had_no_effect && !self.is_repeated && !failure.message().contains("nothing was ") {
+        if wrote_nothing {
             return failure.at(NOTHING_WRITTEN.trim_end_matches(": "));
         }
         if failure.exit() == Exit::Unknown {

@@ -19,6 +19,7 @@ mod connect;
 mod connection;
 mod consistency;
 mod dev;
+mod duration;
 mod edge;
 mod failure;
 mod file_permissions;

@@ -1,25 +1,13 @@
-//! Questions about the past: their flags, their metadata, and the check that an answer is about the past too.
-//!
-//! Invariant: no answer is used unless it repeats the metadata. An earlier version ignores that, and answers about now.
+//! The flags of a question about the past.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use serde_json::{Value, json};
-use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::{Response, Status};
-use tonic_types::StatusExt as _;
 
 use super::backup::{BackupChoice, OpenBackup};
-use super::connection::ConnectionArgs;
+use super::connection::{ConnectionArgs, PastQuestion};
 use super::failure::Failure;
-use super::output::note;
 use super::relationship_syntax::parse_time;
 use crate::model::TimestampMs;
-
-const AT: &str = "quorate-at";
-const PAST: &str = "quorate-past";
 
 /// The time that a command asks about, and where it is looked up.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -65,103 +53,6 @@ impl PastArgs {
             None => None,
         };
         let connection = backup.as_ref().map_or_else(|| connection.clone(), |backup| backup.connect(connection));
-        let is_declared = AtomicBool::new(true);
-        let is_told = AtomicBool::new(false);
-        Ok(connection.about_past(Arc::new(PastQuestion { at: self.at, is_declared, is_told, _backup: backup })))
-    }
-}
-
-/// What all calls of a command say about the past.
-#[derive(Debug)]
-pub(super) struct PastQuestion {
-    at: Option<TimestampMs>,
-    /// Whether they say `quorate-past`.
-    is_declared: AtomicBool,
-    /// Whether the user was told what the answers are about.
-    is_told: AtomicBool,
-    /// Answers as long as this lives.
-    _backup: Option<OpenBackup>,
-}
-
-impl PastQuestion {
-    /// Adds the metadata to a request.
-    pub(super) fn add_to(&self, metadata: &mut MetadataMap) {
-        if let Some(at) = self.at {
-            metadata.insert(AT, at.to_rfc3339().parse().expect("a time is plain text"));
-        }
-        if self.is_declared() {
-            metadata.insert(PAST, MetadataValue::from_static("true"));
-        }
-    }
-
-    fn is_declared(&self) -> bool {
-        self.is_declared.load(Ordering::SeqCst)
-    }
-
-    /// Whether to ask again after this refusal. A key without the scope `audit` may still name a time, under the floors.
-    pub(super) fn asks_again(&self, refusal: &Status) -> bool {
-        let scope = refusal.get_details_error_info().and_then(|mut info| info.metadata.remove("scope"));
-        let asks_again = self.at.is_some() && scope.as_deref() == Some("audit");
-        if asks_again {
-            self.is_declared.store(false, Ordering::SeqCst);
-        }
-        asks_again
-    }
-
-    /// Refuses an answer that does not say that it is about the past.
-    pub(super) fn confirm<T>(&self, answer: Response<T>) -> Result<Response<T>, Status> {
-        const IGNORED: &str = "the server ignored that the question is about the past, so its answer is not shown; \
-                               upgrade it, or ask another node";
-        let said = |name: &str| answer.metadata().get(name).and_then(|value| value.to_str().ok());
-        let at = said(AT).and_then(|time| parse_time(time).ok());
-        if at != self.at || (self.is_declared() && said(PAST) != Some("true")) {
-            return Err(Status::failed_precondition(IGNORED));
-        }
-        if !self.is_told.swap(true, Ordering::SeqCst) {
-            let state = self.at.map_or_else(|| "the zookie".to_owned(), TimestampMs::to_rfc3339);
-            let floors = if self.is_declared() { "; floors do not apply" } else { "" };
-            note(format_args!("about the past, as of {state}{floors}"));
-        }
-        Ok(answer)
-    }
-
-    /// Adds what the answer is about to a JSON object.
-    pub(super) fn put(&self, object: &mut Value) {
-        object["past"] = json!(self.is_declared());
-        if let Some(at) = self.at {
-            object["at"] = json!(at.to_rfc3339());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_counts_only_if_it_is_about_the_same_past() {
-        let time = "1970-01-01T00:00:01.5Z";
-        let other = "1970-01-01T00:00:02Z";
-        type Case<'a> = (Option<u64>, bool, &'a [(&'static str, &'a str)], bool);
-        let cases: &[Case<'_>] = &[
-            (Some(1500), true, &[(AT, time), (PAST, "true")], true),
-            (Some(1500), false, &[(AT, time)], true),
-            (None, true, &[(PAST, "true")], true),
-            (Some(1500), true, &[], false),
-            (Some(1500), false, &[], false),
-            (None, true, &[], false),
-            (Some(1500), true, &[(AT, time)], false),
-            (Some(1500), true, &[(AT, other), (PAST, "true")], false),
-        ];
-        for (at, is_declared, said, counts) in cases {
-            let is_declared = AtomicBool::new(*is_declared);
-            let is_told = AtomicBool::new(true);
-            let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_told, _backup: None };
-            let mut answer = Response::new(());
-            for (name, value) in *said {
-                answer.metadata_mut().insert(*name, value.parse().expect("plain text"));
-            }
-            assert_eq!(question.confirm(answer).is_ok(), *counts, "{question:?} {said:?}");
-        }
+        Ok(connection.about_past(Arc::new(PastQuestion::new(self.at, backup))))
     }
 }

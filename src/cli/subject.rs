@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Subcommand;
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use super::duration::parse_duration;
 use super::edge::AwaitArgs;
 use super::failure::{Exit, Failure};
 use super::output::{Output, counted, note, table};
@@ -113,11 +114,7 @@ fn parse_suspendable(text: &str) -> Result<ObjectRef, String> {
 fn parse_until(text: &str) -> Result<Timestamp, &'static str> {
     const FORM: &str =
         "write a time with its zone, such as 2026-12-01T10:00:00Z, or one from now, such as 30m, 12h or 7d";
-    let from_now = || -> Option<Timestamp> {
-        let duration: SignedDuration =
-            text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        Timestamp::now().checked_add(duration).ok().filter(|_| duration.is_positive())
-    };
+    let from_now = || Timestamp::now().checked_add(parse_duration(text).filter(|it| !it.is_zero())?).ok();
     text.parse().ok().or_else(from_now).ok_or(FORM)
 }
 
@@ -147,12 +144,14 @@ async fn suspend(
     let connection = &target.awaits.ask(connection);
     let cluster = connection.open(TIMEOUT)?;
     let answer = cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await;
-    let answer = answer.map_err(|error| match Failure::from(error) {
-        unknown if unknown.exit() == Exit::Unknown => unknown.hint("repeat the command: suspending twice does no harm"),
-        full if full.message().contains("suspensions in all stores together") => {
-            full.hint("`quorate subject list --all-stores` shows them")
+    let answer = answer.map_err(|error| {
+        if error.outcome_unknown() {
+            Failure::from(error).hint("repeat the command: suspending twice does no harm")
+        } else if error.detail("limit").as_deref() == Some("suspensions") {
+            Failure::from(error).hint("`quorate subject list --all-stores` shows them")
+        } else {
+            Failure::from(error)
         }
-        failure => failure,
     })?;
     let unknown: Vec<String> = answer.unknown_subjects.into_iter().map(|it| wire_object_to_text(Some(it))).collect();
     if !unknown.is_empty() && !connection.json {

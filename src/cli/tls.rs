@@ -1,20 +1,14 @@
-//! Which servers the command line trusts, and how it identifies itself: the flags for TLS, and when a key may be sent
-//! without TLS.
+//! Which servers the command line trusts, and how it identifies itself: the flags for TLS, and their files.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+pub(super) use quorate_client::internal::{HTTP, HTTPS};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::failure::Failure;
 use crate::text_encoding;
-
-/// The prefix of an endpoint with TLS.
-pub(super) const HTTPS: &str = "https://";
-/// The prefix of an endpoint that is deliberately without TLS, even if others on the network can then read the key.
-pub(super) const HTTP: &str = "http://";
 
 /// How nodes, and this command, prove their identity.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -54,23 +48,10 @@ impl TlsArgs {
     /// Prepares a connection to `endpoint`, which is `HOST:PORT`, `https://HOST:PORT` or `http://HOST:PORT`. `has_key`
     /// says whether a key is sent there.
     pub(super) fn endpoint(&self, endpoint: &str, has_key: bool) -> Result<Endpoint, Failure> {
-        let wrong =
-            |error: tonic::transport::Error| Failure::usage(format!("{endpoint:?} is not an endpoint: {error}"));
-        let (address, is_secure, is_plain_on_purpose) =
-            match (endpoint.strip_prefix(HTTPS), endpoint.strip_prefix(HTTP)) {
-                (Some(address), _) => (address, true, false),
-                (None, Some(address)) => (address, false, true),
-                (None, None) => (endpoint, self.ca.is_some(), false),
-            };
-        if !is_secure {
-            if has_key && !is_plain_on_purpose && !is_loopback(address) {
-                return Err(Failure::usage(format!(
-                    "{address} is another machine, and without TLS others on the network could read the key: use \
-                     {HTTPS}{address}, or {HTTP}{address} to send the key anyway"
-                )));
-            }
-            return Endpoint::from_shared(format!("http://{address}")).map_err(wrong);
-        }
+        quorate_client::internal::endpoint(endpoint, has_key, self.ca.is_some(), || self.read_files())
+    }
+
+    fn read_files(&self) -> Result<ClientTlsConfig, Failure> {
         let mut tls = ClientTlsConfig::new();
         tls = match &self.ca {
             Some(ca) => tls.ca_certificate(Certificate::from_pem(read_authorities(ca)?)),
@@ -79,23 +60,8 @@ impl TlsArgs {
         if let (Some(certificate), Some(key)) = (&self.certificate, &self.certificate_key) {
             tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
         }
-        let endpoint = Endpoint::from_shared(format!("{HTTPS}{address}")).map_err(wrong)?;
-        endpoint.tls_config(tls).map_err(|error| {
-            // The error itself says only that there is one.
-            let mut cause: &dyn std::error::Error = &error;
-            while let Some(deeper) = cause.source() {
-                cause = deeper;
-            }
-            Failure::usage(format!("TLS cannot be used: {cause}"))
-        })
+        Ok(tls)
     }
-}
-
-/// Whether data sent to `address` stays on this machine.
-fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Fails if there are none: without the reason, every node would seem to have a wrong certificate.

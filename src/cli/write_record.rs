@@ -1,5 +1,6 @@
 //! The records of writes: the flag that gives a write its reason, and how a record is shown.
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -9,6 +10,9 @@ use crate::wire::quorate::v1::WriteRecord;
 
 /// What stands for the key of a write from before the cluster kept records.
 const NO_RECORD: &str = "(no record)";
+
+/// What is percent-coded in a reason, besides all that is not ASCII: metadata holds only printable ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 /// The flag of commands that write.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -28,20 +32,11 @@ fn parse_reason(text: &str) -> Result<String, String> {
     }
 }
 
-/// Metadata holds only printable ASCII.
-fn percent_encoded(text: &str) -> String {
-    let encoded = |byte: u8| match byte {
-        b'!'..=b'~' if byte != b'%' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encoded).collect()
-}
-
 impl ReasonArgs {
     /// Prepares the connection of a command that writes.
     pub(super) fn give(&self, connection: &ConnectionArgs) -> ConnectionArgs {
         match &self.reason {
-            Some(reason) => connection.saying("quorate-reason", &percent_encoded(reason)),
+            Some(reason) => connection.saying("quorate-reason", &utf8_percent_encode(reason, ESCAPED).to_string()),
             None => connection.clone(),
         }
     }

@@ -1,11 +1,13 @@
 //! What a search asks for. A line consists of facts: checks with their answers, changed relationships, filters.
 //! Conditions on resource, permission, subject and answer must hold for the same fact.
 
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
 use quorate_audit::{
     AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup, RequestSummary, StoredCall,
 };
+
+use crate::cli::duration::parse_duration;
 
 /// The conditions of a search. All must hold.
 #[derive(Debug, Default, clap::Args)]
@@ -56,12 +58,8 @@ fn parse_object(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let ago = || {
-        let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-        let (count, seconds) =
-            units.into_iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)))?;
-        Timestamp::now().checked_sub(SignedDuration::from_secs(i64::from(count.parse::<u32>().ok()?) * seconds)).ok()
-    };
+    // `10:00:00` is meant as a time of day, not as ten hours.
+    let ago = || Timestamp::now().checked_sub(parse_duration(text).filter(|_| !text.contains(':'))?).ok();
     let day = || {
         let date = text.parse::<jiff::civil::Date>().ok().filter(|_| text.len() == "2026-12-01".len())?;
         Some(date.to_zoned(TimeZone::UTC).ok()?.timestamp())

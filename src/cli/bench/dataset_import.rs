@@ -160,7 +160,11 @@ async fn import(cluster: &Connection, relationships: Vec<Relationship>) -> Resul
     match imported {
         Ok(_) => Ok(()),
         // A part is there from an interrupted run, or may be; or the server takes no imports.
-        Err(error) if error.outcome_unknown() || [Code::AlreadyExists, Code::Unimplemented].contains(&error.code()) => {
+        Err(error)
+            if error.outcome_unknown()
+                || error.effect() == quorate_client::Effect::Partial
+                || [Code::AlreadyExists, Code::Unimplemented].contains(&error.code()) =>
+        {
             touch(cluster, &relationships).await
         }
         Err(error) => Err(error),

@@ -32,7 +32,8 @@ use clap::ValueEnum;
 pub(super) use run::run;
 use workload::{Workload, WorkloadArgs};
 
-use super::connection::{ConnectionArgs, parse_duration};
+use super::connection::ConnectionArgs;
+use super::duration::parse_timeout;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -97,7 +98,7 @@ pub(super) struct BenchArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     /// Warm-up, which is not measured
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "2s")]
     warm_up: Duration,
     /// Seconds to measure each number of clients or rate
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]

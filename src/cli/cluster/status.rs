@@ -7,7 +7,8 @@ use futures::future::{join, join_all};
 use super::overview::{ClusterOverview, to_json};
 use super::problems::{problem_text, problems};
 use crate::api::ProblemKind;
-use crate::cli::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, parse_duration};
+use crate::cli::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{Output, note};
 use crate::wire::quorate::v1::status_response::State;
@@ -55,7 +56,7 @@ impl StatusArgs {
 const SHORTEST: Duration = Duration::from_millis(200);
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    let interval = parse_duration(text)?;
+    let interval = parse_timeout(text)?;
     if interval >= SHORTEST { Ok(interval) } else { Err(format!("use {SHORTEST:?} or more")) }
 }
 

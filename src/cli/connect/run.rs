@@ -20,7 +20,8 @@ use super::check::for_store;
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, misfit, missing};
 use crate::cli::connect::ConnectorClient;
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::note;
@@ -87,7 +88,7 @@ fn parse_name(text: &str) -> Result<String, String> {
 
 /// Reads a time that the cluster takes.
 fn parse_takeover(text: &str) -> Result<Duration, String> {
-    let time = parse_duration(text)?;
+    let time = parse_timeout(text)?;
     let is_taken = (Duration::from_secs(1)..=Duration::from_secs(600)).contains(&time);
     if is_taken { Ok(time) } else { Err("use 1s to 10m".to_owned()) }
 }

@@ -1,13 +1,16 @@
-//! Parsing of endpoints and times, and connections that close at the wrong moment.
+//! Parsing of endpoints and keys, and connections that close at the wrong moment.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use quorate_client::internal::authorization;
 use tokio::io::AsyncWriteExt as _;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic_health::pb::HealthCheckRequest;
 
 use super::*;
+use crate::cli::failure::Failure;
+use crate::cli::tls::TlsArgs;
 
 #[tokio::test]
 async fn a_call_that_is_too_late_for_its_connection_goes_on_the_next() {
@@ -48,7 +51,7 @@ async fn nothing_is_sent_to_a_frozen_node() {
         let cluster = Connection::new(&[first, alive.clone()], &TlsArgs::default(), None, DEFAULT_TIMEOUT).unwrap();
         cluster.write(check).await.expect("the other one answers");
     }
-    assert!(begun.elapsed() < 3 * HEALTH_TIMEOUT, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
 
     let limit = Duration::from_millis(300);
     let cluster = Connection::new(&[silent.clone(), silent.clone()], &TlsArgs::default(), None, limit).unwrap();
@@ -56,22 +59,6 @@ async fn nothing_is_sent_to_a_frozen_node() {
     assert!(error.is_unsent() && !error.outcome_unknown(), "{error:?}");
     let failure = Failure::from(error);
     assert!(failure.message().contains(&silent) && failure.message().contains("300ms"), "{failure:?}");
-    server.abort();
-}
-
-#[tokio::test]
-async fn what_may_be_sent_twice_does_not_wait_for_a_node_that_fell_silent() {
-    let (_reporter, health) = tonic_health::server::health_reporter();
-    let (listener, alive) = frozen().await;
-    let server = tokio::spawn(Server::builder().add_service(health).serve_with_incoming(TcpIncoming::from(listener)));
-    let (_frozen, silent) = frozen().await;
-    let cluster = Connection::new(&[silent, alive], &TlsArgs::default(), None, DEFAULT_TIMEOUT).unwrap();
-    cluster.nodes[0].answers.store(true, Ordering::Relaxed);
-    let check = |node: NodeClient| async move { node.health().check(HealthCheckRequest::default()).await };
-    let begun = Instant::now();
-    cluster.write_once(&WriteKey::random(), check).await.expect("the other one answers");
-    assert!(begun.elapsed() < 5 * HEALTH_TIMEOUT, "{:?}", begun.elapsed());
-    assert!(!cluster.nodes[0].answers.load(Ordering::Relaxed), "the next call asks first");
     server.abort();
 }
 
@@ -102,12 +89,12 @@ async fn a_port_where_no_grpc_is_spoken_is_named_as_one() {
 fn a_key_is_sent_as_a_server_can_read_it() {
     assert_eq!(authorization("a-key\r\n").unwrap().to_str().unwrap(), "Bearer a-key");
     for bad in ["k\u{f6}y", "a\nkey"] {
-        assert!(authorization(bad).unwrap_err().message().contains("not allowed in a header"), "{bad:?}");
+        assert!(authorization(bad).unwrap_err().to_string().contains("not allowed in a header"), "{bad:?}");
     }
 }
 
 #[test]
-fn endpoints_and_times_are_judged_before_anything_is_sent() {
+fn endpoints_are_validated_before_anything_is_sent() {
     for good in ["https://a:1", "127.0.0.1:50051", "node-1.internal:1", "[::1]:50051", "http://a:1/"] {
         parse_endpoint(good).unwrap();
     }
@@ -118,11 +105,5 @@ fn endpoints_and_times_are_judged_before_anything_is_sent() {
         ["", "localhost", ":1", "a:b", "https://a", "https://:1", "a:99999", "a b:1", "::1:1", "grpc://a:1", "a/b:1"]
     {
         parse_endpoint(bad).unwrap_err();
-    }
-    for (text, milliseconds) in [("500ms", 500), ("10s", 10_000), ("2m", 120_000), ("24h", 86_400_000)] {
-        assert_eq!(parse_duration(text).unwrap(), Duration::from_millis(milliseconds));
-    }
-    for bad in ["", "10", "s", "1d", "-1s", "25h", "0s", "99999999999999999999s", "1.5s", "2000m"] {
-        parse_duration(bad).unwrap_err();
     }
 }

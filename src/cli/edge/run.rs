@@ -14,7 +14,8 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::file_reload::{EdgeKeys, ReloadedFiles};
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{note, print_line};
 use crate::cli::serve::{stop_on_signals, stop_without_parent};
@@ -294,7 +295,7 @@ impl EdgeSettings {
     fn settings(self, questions: Vec<Question>, ways: ClusterEndpoints) -> Result<Settings, Failure> {
         let defaults = Settings::new(self.name(), questions, ways);
         let time = |flag: &str, text: Option<&str>| {
-            let time = text.map(parse_duration).transpose();
+            let time = text.map(parse_timeout).transpose();
             time.map_err(|problem| Failure::usage(format!("--{flag}: {problem}")))
         };
         let every = time("compare-all-every", self.compare_all_every.as_deref())?;

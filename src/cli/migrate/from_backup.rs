@@ -13,7 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::destination::{Destination, types_of};
 use super::updates::changes;
 use super::zed_backup::{BackupError, BackupReader};
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::idempotency_key::WriteKey;
 use crate::cli::interrupt::Interrupt;
@@ -52,7 +53,7 @@ pub(super) struct FromBackupArgs {
     #[arg(long, conflicts_with = "replace")]
     keep: bool,
     /// How long to retry while the cluster does not respond
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1m")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "1m")]
     patience: Duration,
 }
 

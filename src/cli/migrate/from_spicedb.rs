@@ -14,7 +14,8 @@ use super::replication::{ReplicationResult, SchemaChanges, SourceReplication, St
 use super::source::{Head, Source, SourceArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::{initial_copy, order};
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{note, print_line};
@@ -49,7 +50,7 @@ pub(super) struct FromSpicedbArgs {
     #[arg(long, conflicts_with = "replace")]
     keep: bool,
     /// How long to retry while a server does not respond
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5m")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "5m")]
     patience: Duration,
 }
 

@@ -12,7 +12,8 @@ use super::destination::{Destination, types_of};
 use super::initial_copy::ahead;
 use super::source::{Head, Pages, Source};
 use super::zed_backup::BackupWriter;
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::file_permissions;
 use crate::cli::interrupt::Interrupt;
@@ -36,7 +37,7 @@ pub(super) struct ToBackupArgs {
     /// File to write; it must not exist
     file: PathBuf,
     /// How long to retry while the cluster does not respond
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1m")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "1m")]
     patience: Duration,
 }
 

@@ -247,7 +247,7 @@ mod tests {
     use tonic::{Code, Status};
 
     use super::*;
-    use crate::cli::call_error::{CallError, Effect};
+    use crate::cli::call_error::{CallError, CallKind};
 
     #[test]
     fn a_header_does_not_count_as_written() {
@@ -263,7 +263,7 @@ mod tests {
             reason: ReasonArgs::default(),
         };
         for (has_begun, is_written) in [(false, false), (true, true)] {
-            let error = CallError::new(Effect::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));
+            let error = CallError::new(CallKind::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));
             let stop = ImportStop::Refused(RefusedBatch { line: Some(2), done: 1, has_begun, error });
             let said = stop.explain(&args, "line", &ImportStats::new(0)).whole();
             assert!(said.starts_with("line 2: said"), "{said}");

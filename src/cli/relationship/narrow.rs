@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
     use crate::cli::batch_reader::{Batches, Duplicates};
-    use crate::cli::call_error::Effect;
+    use crate::cli::call_error::CallKind;
 
     fn batch(count: u32, wrong: u32) -> Batch<Tuple> {
         let line = |n: u32| format!("doc:{n}#{}@user:a\n", if n == wrong { "wrong" } else { "viewer" });
@@ -81,7 +81,7 @@ mod tests {
             }
             async move {
                 if is_wrong {
-                    Err(CallError::new(Effect::KeyedWrite, "a:1", Status::new(code, "said")))
+                    Err(CallError::new(CallKind::KeyedWrite, "a:1", Status::new(code, "said")))
                 } else {
                     Ok(WrittenBatch { zookie: None, took: Duration::ZERO, retries: 0 })
                 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::delete::confirm;
-use crate::cli::call_error::{CallError, Effect};
+use crate::cli::call_error::{CallError, CallKind};
 use crate::cli::connection::{Connection, ConnectionArgs};
 use crate::cli::consistency::{fully_consistent, parse_zookie};
 use crate::cli::edge::AwaitArgs;
@@ -134,9 +134,9 @@ async fn undo(
     mut show: impl FnMut(UndoneRelationship) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
     let mut tally = Tally::default();
-    let effect = if request.dry_run { Effect::Read } else { Effect::Write };
+    let kind = if request.dry_run { CallKind::Read } else { CallKind::Write };
     loop {
-        let part = cluster.call(effect, async |node| node.history().undo_relationships(request.clone()).await).await;
+        let part = cluster.call(kind, async |node| node.history().undo_relationships(request.clone()).await).await;
         let changed = tally.restored + tally.deleted;
         let part = part.map_err(|error| explain(error, if request.dry_run { 0 } else { changed }))?;
         if part.index > tally.last.0 {

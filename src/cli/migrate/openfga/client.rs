@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request, Response, Status};
 
-use crate::cli::call_error::{CallError, Effect};
+use crate::cli::call_error::{CallError, CallKind};
 use crate::cli::connection::{Connection, ConnectionArgs, OpenfgaClient};
 use crate::cli::failure::Failure;
 use crate::cli::migrate::backoff::Backoff;
@@ -73,7 +73,7 @@ impl OpenfgaEndpoint {
     /// wait for it.
     pub(super) async fn meet(&self) -> Result<(), Failure> {
         let request = ListStoresRequest { page_size: Some(1), ..ListStoresRequest::default() };
-        let met = self.calls.call(Effect::Read, async |node| node.openfga().list_stores(request.clone()).await);
+        let met = self.calls.call(CallKind::Read, async |node| node.openfga().list_stores(request.clone()).await);
         match met.await {
             Err(error) if error.met_nobody() => Err(self.explain(error)),
             // The next call repeats or explains what else may fail.
@@ -87,7 +87,7 @@ impl OpenfgaEndpoint {
         F: Fn(OpenfgaClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask_with(Effect::Read, call).await
+        self.ask_with(CallKind::Read, call).await
     }
 
     /// Makes a change that may be repeated, with retries after transient errors.
@@ -96,20 +96,20 @@ impl OpenfgaEndpoint {
         F: Fn(OpenfgaClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask_with(Effect::KeyedWrite, call).await
+        self.ask_with(CallKind::KeyedWrite, call).await
     }
 
-    async fn ask_with<T, F, Answer>(&self, effect: Effect, call: F) -> Result<T, CallError>
+    async fn ask_with<T, F, Answer>(&self, kind: CallKind, call: F) -> Result<T, CallError>
     where
         F: Fn(OpenfgaClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
         let mut patience = Backoff::new(self.patience);
         loop {
-            let answer = self.calls.call(effect, async |node| call(node.openfga()).await.map_err(in_grpc));
+            let answer = self.calls.call(kind, async |node| call(node.openfga()).await.map_err(in_grpc));
             match answer.await {
                 Ok(answer) => return Ok(answer),
-                Err(error) if effect == Effect::Write && error.outcome_unknown() => return Err(error),
+                Err(error) if kind == CallKind::Write && error.outcome_unknown() => return Err(error),
                 // Existing data conflicts with the call, so a retry would fail too.
                 Err(error) if error.code() == Code::Aborted => return Err(error),
                 Err(error) => patience.wait(error).await?,
@@ -169,8 +169,8 @@ impl OpenfgaEndpoint {
     pub(super) async fn create_store(&self, store: &Store) -> Result<String, Failure> {
         let request = || self.new_one(CreateStoreRequest { name: store.name.clone() }, &store.id);
         // If the server assigns the id, a retry would create a second store.
-        let effect = if let EndpointRole::Target(_) = self.role { Effect::Write } else { Effect::KeyedWrite };
-        let created = self.ask_with(effect, |mut it| async move { it.create_store(request()).await }).await;
+        let kind = if let EndpointRole::Target(_) = self.role { CallKind::Write } else { CallKind::KeyedWrite };
+        let created = self.ask_with(kind, |mut it| async move { it.create_store(request()).await }).await;
         created.map(|created| created.id).map_err(|error| self.explain(error))
     }
 
@@ -356,19 +356,19 @@ mod tests {
 
     #[test]
     fn what_passes_is_known_by_its_words() {
-        let error = |effect, message: &str| CallError::new(effect, "a:1", in_grpc(Status::unknown(message)));
+        let error = |kind, message: &str| CallError::new(kind, "a:1", in_grpc(Status::unknown(message)));
         for message in TRANSIENT_ERRORS {
-            assert!(error(Effect::Read, message).is_transient(), "{message}");
-            assert!(error(Effect::KeyedWrite, message).is_transient(), "{message}");
+            assert!(error(CallKind::Read, message).is_transient(), "{message}");
+            assert!(error(CallKind::KeyedWrite, message).is_transient(), "{message}");
             // What may have been created must not be created again.
-            assert!(error(Effect::Write, message).outcome_unknown(), "{message}");
+            assert!(error(CallKind::Write, message).outcome_unknown(), "{message}");
         }
-        assert!(!error(Effect::KeyedWrite, "type 'doc' not found").is_transient());
+        assert!(!error(CallKind::KeyedWrite, "type 'doc' not found").is_transient());
     }
 
     #[tokio::test]
     async fn a_refused_key_is_known_by_the_words_of_openfga() {
-        let explained = |status| source("a:1").explain(CallError::new(Effect::Read, "a:1", status)).whole();
+        let explained = |status| source("a:1").explain(CallError::new(CallKind::Read, "a:1", status)).whole();
         for status in [Status::unknown("missing bearer token"), Status::unauthenticated("no preshared key")] {
             let told = explained(status);
             assert!(told.contains("the source at a:1") && told.contains("--from-key"), "{told}");

@@ -15,7 +15,8 @@ use store_copy::{StoreCopy, StoreCopyResult};
 pub(super) use to_openfga as run_back;
 
 use super::source::SourceArgs;
-use crate::cli::connection::{Connection, ConnectionArgs, parse_duration, parse_endpoint};
+use crate::cli::connection::{Connection, ConnectionArgs, parse_endpoint};
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{Output, note, print_line, progress};
@@ -56,7 +57,7 @@ pub(super) struct CopyArgs {
     #[arg(long)]
     follow: bool,
     /// How long to retry while a server does not respond, or the copies differ
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5m")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "5m")]
     patience: Duration,
 }
 

@@ -17,7 +17,8 @@ use super::destination::{Destination, types_of};
 use super::initial_copy::ahead;
 use super::source::{Head, SourceArgs, problem};
 use crate::cli::call_error::CallError;
-use crate::cli::connection::{ConnectionArgs, parse_duration};
+use crate::cli::connection::ConnectionArgs;
+use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::migrate::source::Source;
 use crate::cli::output::{Output, progress, table};
@@ -47,10 +48,10 @@ pub(super) struct VerifyArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 2000, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     checks: u32,
     /// How long to wait for changes that are still arriving, before they count as differences
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "10s")]
     settle: Duration,
     /// How long to retry while a server does not respond
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1m")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "1m")]
     patience: Duration,
 }
 

@@ -1,0 +1,72 @@
+//! The error of the client: its kind, the node's reason, and what became of a write.
+
+use quorate_core::model::Effect;
+
+use crate::internal::{CallError, SetupError};
+
+/// Why a client was not built, or a call failed. Treat a failed check as denied.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    kind: ErrorKind,
+    effect: Effect,
+    reason: Option<String>,
+    message: String,
+}
+
+/// The kinds of [`Error`]. Whether a write took effect is a separate question: see [`Error::effect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// A setting or an idempotency key cannot be used. Nothing was sent.
+    InvalidInput,
+    /// No node could serve the call now: unreachable, without a leader, or overloaded. A later call may succeed.
+    Unavailable,
+    /// The answer was not known in time. A later call may succeed.
+    DeadlineExceeded,
+    /// A node refused the request or the key; [`Error::reason`] says why.
+    Refused,
+    /// A node had a fault, or the server is not a node.
+    Internal,
+}
+
+impl Error {
+    /// The kind of the error.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// What the call has changed, over all of its attempts. After [`Effect::Unknown`], send the same [`Write`](crate::Write)
+    /// again: only a success settles it, since a later [`Effect::None`] says nothing about this call.
+    #[must_use]
+    pub fn effect(&self) -> Effect {
+        self.effect
+    }
+
+    /// The reason that a node gave, such as `UNKNOWN_DEFINITION`; `docs/errors.md` lists them.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+
+    /// An error of a call that changed nothing.
+    pub(crate) fn new(kind: ErrorKind, message: impl ToString) -> Self {
+        Self { kind, effect: Effect::None, reason: None, message: message.to_string() }
+    }
+
+    pub(crate) fn from_setup(error: SetupError) -> Self {
+        Self::new(ErrorKind::InvalidInput, error)
+    }
+
+    pub(crate) fn from_call(error: CallError) -> Self {
+        let reason = error.reason();
+        let kind = match reason.as_deref() {
+            _ if error.timed_out() => ErrorKind::DeadlineExceeded,
+            _ if error.is_transient() => ErrorKind::Unavailable,
+            None | Some("INTERNAL") => ErrorKind::Internal,
+            Some(_) => ErrorKind::Refused,
+        };
+        Self { kind, effect: error.effect(), reason, message: error.to_string() }
+    }
+}

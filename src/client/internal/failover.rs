@@ -1,0 +1,329 @@
+//! Makes a call on the nodes of a cluster: they are tried in order for as long as the call certainly had no effect, or
+//! cannot take effect twice.
+//!
+//! A frozen machine still accepts connections, and a request that is sent there stays without an answer. So nothing is
+//! sent to a node that has not answered a probe of its health.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use quorate_core::model::Effect;
+use tokio::time::Instant;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Response, Status};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use super::call_error::{CallError, CallKind, came_too_late};
+use super::endpoint::SetupError;
+use super::request_headers::Attempt;
+
+/// For callers that set no time limit of their own.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest time that a node allows for a stream.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long a node may take to answer a probe before the next endpoint is tried.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before the nodes are asked again about a write with an idempotency key whose outcome is unknown.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time limit of calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timeout {
+    /// For a call with all of its attempts.
+    Total(Duration),
+    /// For each attempt. Retries end after this time too, or after [`DEFAULT_TIMEOUT`] if that is shorter.
+    PerAttempt(Duration),
+    /// Calls begin streams, which last as long as they are read. A stream breaks long after its call was answered, so that
+    /// answer says nothing about the node when the next stream begins.
+    Streams,
+}
+
+impl Timeout {
+    /// How long a call waits for silent nodes, and repeats a write whose outcome is unknown.
+    fn retry_window(self) -> Duration {
+        match self {
+            Self::Total(timeout) => timeout,
+            Self::PerAttempt(timeout) => timeout.min(DEFAULT_TIMEOUT),
+            Self::Streams => DEFAULT_TIMEOUT,
+        }
+    }
+
+    /// The time for an attempt that begins now, in a call whose retry window ends at `deadline`.
+    fn for_attempt(self, deadline: Instant) -> Duration {
+        match self {
+            Self::Total(_) => deadline.saturating_duration_since(Instant::now()),
+            Self::PerAttempt(timeout) => timeout,
+            Self::Streams => MAX_TIMEOUT,
+        }
+    }
+}
+
+/// The nodes of one cluster. Connections are made once and kept.
+#[derive(Debug)]
+pub struct Failover {
+    nodes: Vec<Node>,
+    /// The node that answered last, which is asked first next time.
+    preferred: AtomicUsize,
+    timeout: Timeout,
+}
+
+#[derive(Debug)]
+struct Node {
+    endpoint: String,
+    channel: Channel,
+    /// A connection of its own for probes during a call: on the other one, they would wait behind the call's data.
+    probe_channel: Channel,
+    /// Whether the node has answered, and no request since stayed without an answer.
+    is_responsive: AtomicBool,
+}
+
+/// Why nothing is sent to a node.
+enum ProbeError {
+    /// There is no connection.
+    Unreachable(CallError),
+    /// The node accepts connections, and answers nothing.
+    Silent,
+}
+
+impl Node {
+    /// Makes sure that the node answers: before the first call, and after one without an answer, it is asked for its
+    /// health.
+    async fn probe(&self, kind: CallKind, timeout: Duration) -> Result<(), ProbeError> {
+        if timeout.is_zero() {
+            return Err(ProbeError::Silent);
+        }
+        if self.is_responsive.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut health = HealthClient::new(self.channel.clone());
+        let answer = tokio::time::timeout(timeout, health.check(HealthCheckRequest::default())).await;
+        if let Err(status) = answer.map_err(|_| ProbeError::Silent)? {
+            let may_reconnect = came_too_late(&status);
+            let error = CallError::new(kind, &self.endpoint, status);
+            if error.is_unsent() && !may_reconnect {
+                return Err(ProbeError::Unreachable(error));
+            }
+            // Any other error is an answer, too: the call will get the same error, and report it.
+        }
+        self.is_responsive.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns once the node does not even answer probes any more.
+    async fn wait_for_silence(&self) {
+        loop {
+            tokio::time::sleep(PROBE_TIMEOUT).await;
+            let mut health = HealthClient::new(self.probe_channel.clone());
+            if tokio::time::timeout(2 * PROBE_TIMEOUT, health.check(HealthCheckRequest::default())).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// A call in progress, with the errors of the nodes that have not served it.
+struct CallState {
+    kind: CallKind,
+    /// The end of the retry window.
+    deadline: Instant,
+    /// The endpoints that certainly received nothing.
+    unsent: Vec<(String, CallError)>,
+    /// The last answer with an error.
+    answered: Option<CallError>,
+    /// The first error that leaves open whether the call took effect.
+    unknown: Option<CallError>,
+    /// Whether any attempt may have taken effect, also by an answer that is not a node's, such as a proxy's UNAVAILABLE.
+    may_have_effect: bool,
+}
+
+impl CallState {
+    /// The error that says the most. `silent` are endpoints that accept connections and answered nothing within `timeout`.
+    fn summary(mut self, silent: impl Iterator<Item = String>, timeout: Duration) -> CallError {
+        // A node that answered knows more than one that could not be reached.
+        if let Some(error) = self.unknown.or(self.answered) {
+            return error.after_attempts(self.may_have_effect);
+        }
+        let kind = self.kind;
+        self.unsent.extend(silent.map(|endpoint| {
+            let error = CallError::silent(kind, &endpoint, timeout);
+            (endpoint, error)
+        }));
+        let (endpoints, errors): (Vec<String>, Vec<CallError>) = self.unsent.into_iter().unzip();
+        let last = errors.into_iter().last().expect("there is a node, and every one that did not answer left an error");
+        last.at_all(&endpoints)
+    }
+}
+
+impl Failover {
+    /// Takes the endpoints, each with its name for messages, without connecting yet.
+    pub fn new(endpoints: Vec<(String, Endpoint)>, timeout: Timeout) -> Result<Self, SetupError> {
+        if endpoints.is_empty() {
+            return Err(SetupError::NoEndpoint);
+        }
+        let nodes = endpoints.into_iter().map(|(name, endpoint)| Node {
+            endpoint: name,
+            channel: endpoint.connect_lazy(),
+            probe_channel: endpoint.connect_lazy(),
+            is_responsive: AtomicBool::new(false),
+        });
+        Ok(Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout })
+    }
+
+    /// Makes a call on the preferred node, then on the others in order, for as long as the call certainly had no effect
+    /// or cannot take effect twice. A node that is silent before anything was sent to it comes last.
+    pub async fn call<T, F, Answer>(&self, kind: CallKind, send: F) -> Result<Response<T>, CallError>
+    where
+        F: Fn(Attempt) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout.retry_window();
+        let mut call =
+            CallState { kind, deadline, unsent: Vec::new(), answered: None, unknown: None, may_have_effect: false };
+        loop {
+            let first = self.preferred.load(Ordering::Relaxed);
+            let mut silent = Vec::new();
+            for offset in 0..self.nodes.len() {
+                let at = (first + offset) % self.nodes.len();
+                match self.nodes[at].probe(kind, self.probe_timeout(deadline)).await {
+                    Ok(()) => {
+                        if let ControlFlow::Break(result) = self.attempt(at, &send, &mut call).await {
+                            return result;
+                        }
+                    }
+                    Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
+                    Err(ProbeError::Silent) => silent.push(at),
+                }
+            }
+            // The silent nodes may be far away, or busy.
+            while !silent.is_empty() && call.unknown.is_none() {
+                let (at, probed) = self.first_to_react(&silent, kind, deadline).await;
+                match probed {
+                    Ok(()) => {
+                        if let ControlFlow::Break(result) = self.attempt(at, &send, &mut call).await {
+                            return result;
+                        }
+                    }
+                    Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
+                    Err(ProbeError::Silent) => break,
+                }
+                silent.retain(|other| *other != at);
+            }
+            // With its key, the write takes effect once. So a leader that fell silent is no reason to give up.
+            let is_repeated = kind == CallKind::KeyedWrite && call.unknown.is_some();
+            if !is_repeated || Instant::now() + RETRY_PAUSE >= deadline {
+                let silent = silent.into_iter().map(|at| self.nodes[at].endpoint.clone());
+                return Err(call.summary(silent, self.timeout.retry_window()));
+            }
+            call.unsent.clear();
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn probe_timeout(&self, deadline: Instant) -> Duration {
+        // A frozen node must not use up the whole time of a short call: the next call would begin there again.
+        let shares = if matches!(self.timeout, Timeout::Total(_)) { self.nodes.len() } else { 1 };
+        PROBE_TIMEOUT.min(self.timeout.for_attempt(deadline) / u32::try_from(shares).unwrap_or(u32::MAX))
+    }
+
+    /// Makes a call on one node. Continues if another node may serve it.
+    async fn attempt<T, F, Answer>(
+        &self,
+        at: usize,
+        send: &F,
+        call: &mut CallState,
+    ) -> ControlFlow<Result<Response<T>, CallError>>
+    where
+        F: Fn(Attempt) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let CallState { kind, deadline, .. } = *call;
+        let node = &self.nodes[at];
+        let attempt = Attempt { channel: node.channel.clone(), timeout: self.timeout.for_attempt(deadline) };
+        let answer = async {
+            let answer = send(attempt.clone()).await;
+            // Servers close old connections: SpiceDB after half a minute.
+            if answer.as_ref().is_err_and(came_too_late) { send(attempt).await } else { answer }
+        };
+        // A call that may be sent twice does not wait for a node that fell silent meanwhile.
+        let may_move = self.nodes.len() > 1 && kind != CallKind::Write;
+        // The timeout of an attempt does not include connecting.
+        let has_deadline = matches!(self.timeout, Timeout::Total(_));
+        let answer = tokio::select! {
+            answer = answer => answer.map_err(|status| CallError::new(kind, &node.endpoint, status)),
+            () = node.wait_for_silence(), if may_move => {
+                Err(CallError::lost(kind, &node.endpoint, Status::unavailable("it has fallen silent")))
+            }
+            () = tokio::time::sleep_until(deadline), if has_deadline => {
+                Err(CallError::lost(kind, &node.endpoint, Status::deadline_exceeded("the deadline has passed")))
+            }
+        };
+        let error = match answer {
+            Ok(response) => {
+                self.preferred.store(at, Ordering::Relaxed);
+                node.is_responsive.store(self.timeout != Timeout::Streams, Ordering::Relaxed);
+                return ControlFlow::Break(Ok(response));
+            }
+            Err(error) => error,
+        };
+        if !error.is_answer() {
+            node.is_responsive.store(false, Ordering::Relaxed);
+        }
+        if !error.another_may_answer() {
+            // A refusal by one node does not undo what another one may have done.
+            return ControlFlow::Break(Err(call.unknown.take().unwrap_or(error).after_attempts(call.may_have_effect)));
+        }
+        call.may_have_effect |= error.effect() != Effect::None;
+        if error.outcome_unknown() {
+            call.unknown.get_or_insert(error);
+        } else if error.is_unsent() {
+            call.unsent.push((node.endpoint.clone(), error));
+        } else {
+            call.answered = Some(error);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The first of these nodes that answers or turns out to be unreachable; any of them if none does before `deadline`.
+    async fn first_to_react(
+        &self,
+        nodes: &[usize],
+        kind: CallKind,
+        deadline: Instant,
+    ) -> (usize, Result<(), ProbeError>) {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let probe = |at: usize| async move { (at, self.nodes[at].probe(kind, timeout).await) };
+        let mut probes: FuturesUnordered<_> = nodes.iter().copied().map(probe).collect();
+        probes.next().await.expect("at least one node is asked")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::metadata::MetadataMap;
+
+    use super::*;
+    use crate::tests::{MockNode, frozen_node};
+
+    #[tokio::test]
+    async fn what_may_be_sent_twice_does_not_wait_for_a_node_that_fell_silent() {
+        let alive = MockNode::start([]).await;
+        let (_listener, silent) = frozen_node().await;
+        let endpoints = [silent, alive.endpoint.clone()].map(|name| {
+            let endpoint = Endpoint::from_shared(format!("http://{name}")).unwrap();
+            (name, endpoint)
+        });
+        let failover = Failover::new(endpoints.to_vec(), Timeout::PerAttempt(DEFAULT_TIMEOUT)).unwrap();
+        failover.nodes[0].is_responsive.store(true, Ordering::Relaxed);
+        let send = |attempt: Attempt| async move {
+            HealthClient::new(attempt.channel(MetadataMap::new())).check(HealthCheckRequest::default()).await
+        };
+        let begun = Instant::now();
+        failover.call(CallKind::KeyedWrite, send).await.expect("the other one answers");
+        assert!(begun.elapsed() < 5 * PROBE_TIMEOUT, "{:?}", begun.elapsed());
+        assert!(!failover.nodes[0].is_responsive.load(Ordering::Relaxed), "the next call probes first");
+    }
+}

@@ -1,0 +1,62 @@
+//! What a request carries besides its message: the deadline of its attempt, and metadata such as the idempotency key.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use http::HeaderMap;
+use quorate_core::model::IdempotencyKey;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+/// The metadata with the idempotency key of a write.
+pub const IDEMPOTENCY_KEY_HEADER: &str = "quorate-idempotency-key";
+/// The metadata with the name or the id of a store.
+pub const STORE_HEADER: &str = "quorate-store";
+
+/// A channel to one node, for the generated client of any service.
+pub type NodeChannel = InterceptedService<Channel, RequestHeaders>;
+
+/// One attempt of a call: the node that is asked, and the time that it has.
+#[derive(Debug, Clone)]
+pub struct Attempt {
+    pub(super) channel: Channel,
+    pub(super) timeout: Duration,
+}
+
+impl Attempt {
+    /// The channel to the node, with the deadline and `metadata` in every request.
+    pub fn channel(&self, metadata: MetadataMap) -> NodeChannel {
+        let headers = RequestHeaders { headers: metadata.into_headers(), timeout: self.timeout };
+        InterceptedService::new(self.channel.clone(), headers)
+    }
+}
+
+/// Adds metadata and a deadline to a request.
+#[derive(Clone)]
+pub struct RequestHeaders {
+    headers: HeaderMap,
+    timeout: Duration,
+}
+
+impl Interceptor for RequestHeaders {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let headers: &mut HeaderMap = request.metadata_mut().as_mut();
+        headers.extend(self.headers.clone());
+        request.set_timeout(self.timeout);
+        Ok(request)
+    }
+}
+
+/// A key that no other write has.
+pub fn random_idempotency_key() -> IdempotencyKey {
+    let number: u128 = rand::random();
+    IdempotencyKey::new(&format!("{number:032x}")).expect("hexadecimal digits are printable")
+}
+
+/// A validated name, key or id as a value of metadata. Its text must be printable ASCII.
+pub fn to_metadata(value: &impl Display) -> MetadataValue<Ascii> {
+    value.to_string().parse().expect("printable ASCII can be metadata")
+}

@@ -1,0 +1,26 @@
+//! A client of Quorate for Rust applications: it checks permissions and writes relationships, on whichever node of a
+//! cluster answers.
+//!
+//! - **Failover.** A call goes to the node that answered last, then to the others. Nothing is sent to a frozen node.
+//! - **Deadlines.** A call ends within [`ClientBuilder::timeout`], with all of its attempts.
+//! - **Safe retries.** A [`Write`] has an idempotency key, so it takes effect once however often it is sent. If it fails,
+//!   [`Error::effect`] says whether it may have taken effect.
+//!
+//! ```no_run
+#![doc = include_str!("examples/first_check.rs")]
+//! ```
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+mod client;
+mod error;
+#[doc(hidden)]
+pub mod internal;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+pub use client::{Client, ClientBuilder};
+pub use error::{Error, ErrorKind};
+pub use quorate_core::model::{Decision, Effect};
+pub use requests::{Check, Object, Subject, Write};

@@ -1,0 +1,242 @@
+//! Failover, deadlines and retries of the client, against mock nodes on this machine.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use http::HeaderMap;
+use parking_lot::Mutex;
+use quorate_convert::to_status;
+use quorate_core::model::{self, ErrorCode};
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{CheckPermissionResponse, ZedToken};
+use tokio::net::TcpListener;
+use tonic::body::Body;
+use tonic::server::{Grpc, NamedService};
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
+use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
+
+use super::*;
+
+const ZOOKIE: &str = "a zookie";
+
+/// What a mock node does with one request.
+#[derive(Clone)]
+pub(crate) enum Reply {
+    Succeed,
+    Fail(Status),
+    Hang,
+}
+
+/// A healthy node that gives its replies in order, and repeats the last one.
+#[derive(Clone)]
+pub(crate) struct MockNode {
+    pub(crate) endpoint: String,
+    replies: Arc<Mutex<VecDeque<Reply>>>,
+    requests: Arc<Mutex<Vec<HeaderMap>>>,
+}
+
+impl MockNode {
+    pub(crate) async fn start<const N: usize>(replies: [Reply; N]) -> Self {
+        let (listener, endpoint) = frozen_node().await;
+        let node = Self { endpoint, replies: Arc::new(Mutex::new(replies.into())), requests: Arc::default() };
+        let (_reporter, health) = tonic_health::server::health_reporter();
+        let router = Server::builder().add_service(health).add_service(node.clone());
+        tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
+        node
+    }
+
+    /// The header `name` of each request.
+    fn received(&self, name: &str) -> Vec<String> {
+        self.requests.lock().iter().map(|headers| headers[name].to_str().unwrap().to_owned()).collect()
+    }
+}
+
+impl NamedService for MockNode {
+    const NAME: &'static str = "authzed.api.v1.PermissionsService";
+}
+
+impl tower::Service<http::Request<Body>> for MockNode {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        self.requests.lock().push(request.headers().clone());
+        let mut replies = self.replies.lock();
+        let reply = if replies.len() > 1 { replies.pop_front() } else { replies.front().cloned() };
+        let answer = tower::service_fn(move |_: Request<()>| respond(reply.clone()));
+        Box::pin(async move {
+            let mut grpc = Grpc::new(ProstCodec::<CheckPermissionResponse, ()>::default());
+            Ok(grpc.unary(answer, request).await)
+        })
+    }
+}
+
+/// The answer to a check is also one to a write: both have the zookie in their first field.
+async fn respond(reply: Option<Reply>) -> Result<Response<CheckPermissionResponse>, Status> {
+    match reply {
+        None | Some(Reply::Succeed) => Ok(Response::new(CheckPermissionResponse {
+            checked_at: Some(ZedToken { token: ZOOKIE.to_owned() }),
+            permissionship: Permissionship::HasPermission.into(),
+            ..Default::default()
+        })),
+        Some(Reply::Fail(status)) => Err(status),
+        Some(Reply::Hang) => std::future::pending().await,
+    }
+}
+
+/// An address that accepts connections and never says anything, like a process that is stopped by a signal.
+pub(crate) async fn frozen_node() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    (listener, endpoint)
+}
+
+fn fail(code: ErrorCode, effect: Effect) -> Reply {
+    Reply::Fail(to_status(model::Error::new(code, "why").with_effect(effect)))
+}
+
+fn client<const N: usize>(endpoints: [&String; N], timeout: Duration) -> Client {
+    Client::builder(endpoints).key("secret").store("shop").timeout(timeout).build().unwrap()
+}
+
+fn write() -> Write {
+    Write::new().touch(&Object::new("document", "plan"), "viewer", &Object::new("user", "emil"))
+}
+
+fn check() -> Check {
+    Check::new(&Object::new("document", "plan"), "view", &Object::new("user", "emil"))
+}
+
+const LONG: Duration = Duration::from_secs(30);
+const KEY: &str = "quorate-idempotency-key";
+
+#[tokio::test]
+async fn a_call_passes_nodes_that_cannot_serve_it_and_the_next_one_begins_where_it_succeeded() {
+    // Bound, so that no other test gets the port, but not listening.
+    let stopped = tokio::net::TcpSocket::new_v4().unwrap();
+    stopped.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let refusing = stopped.local_addr().unwrap().to_string();
+    let (_listener, frozen) = frozen_node().await;
+    let leaderless = MockNode::start([fail(ErrorCode::Unavailable, Effect::None)]).await;
+    let healthy = MockNode::start([Reply::Succeed]).await;
+    let client = client([&refusing, &frozen, &leaderless.endpoint, &healthy.endpoint], LONG);
+    // In a task: the futures can be sent to another thread.
+    let calls = tokio::spawn(async move { (client.write(&write()).await, client.check(&check()).await) });
+    let (zookie, decision) = calls.await.unwrap();
+    assert_eq!((zookie.unwrap().as_str(), decision.unwrap()), (ZOOKIE, Decision::Allowed));
+    assert_eq!(leaderless.received("quorate-store"), ["shop"]);
+    assert_eq!(healthy.received("authorization"), ["Bearer secret"; 2]);
+}
+
+#[tokio::test]
+async fn a_frozen_node_does_not_use_up_a_short_timeout() {
+    let (_listener, frozen) = frozen_node().await;
+    let healthy = MockNode::start([Reply::Succeed]).await;
+    client([&frozen, &healthy.endpoint], Duration::from_secs(1)).check(&check()).await.expect("the other one answers");
+}
+
+#[tokio::test]
+async fn a_write_of_unknown_outcome_is_repeated_under_its_key() {
+    let unknown = || fail(ErrorCode::OutcomeUnknown, Effect::Unknown);
+    let node = MockNode::start([unknown(), unknown(), Reply::Succeed]).await;
+    let client = client([&node.endpoint], LONG);
+    let first = write();
+    for write in [&first, &first, &write(), &write().idempotency_key("order-7")] {
+        assert_eq!(client.write(write).await.unwrap(), ZOOKIE);
+    }
+    let keys = node.received(KEY);
+    assert_eq!(keys.len(), 6);
+    assert!(keys[..4].iter().all(|key| *key == keys[0]) && keys[4] != keys[0] && keys[5] == "order-7", "{keys:?}");
+}
+
+#[tokio::test]
+async fn a_refusal_is_final_and_says_nothing_about_an_earlier_attempt() {
+    let exists = || fail(ErrorCode::AlreadyExists, Effect::None);
+    let of_proxy = Reply::Fail(Status::unavailable("upstream reset"));
+    for (first, effect, requests_to_second) in [
+        (exists(), Effect::None, 0),
+        (fail(ErrorCode::Unavailable, Effect::None), Effect::None, 1),
+        (fail(ErrorCode::Unavailable, Effect::Unknown), Effect::Unknown, 1),
+        (fail(ErrorCode::OutcomeUnknown, Effect::Unknown), Effect::Unknown, 1),
+        (fail(ErrorCode::Internal, Effect::Unknown), Effect::Unknown, 0),
+        (of_proxy, Effect::Unknown, 1),
+    ] {
+        let first = MockNode::start([first]).await;
+        let second = MockNode::start([exists()]).await;
+        let error = client([&first.endpoint, &second.endpoint], LONG).write(&write()).await.unwrap_err();
+        assert_eq!((error.effect(), second.received(KEY).len()), (effect, requests_to_second), "{error:?}");
+        if effect == Effect::None {
+            assert_eq!((error.kind(), error.reason()), (ErrorKind::Refused, Some("ATTEMPT_TO_RECREATE_RELATIONSHIP")));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_call_ends_at_its_deadline_with_what_is_known_of_its_effect() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let (_listener, frozen) = frozen_node().await;
+    let hanging = MockNode::start([Reply::Hang]).await;
+    let undecided = MockNode::start([fail(ErrorCode::OutcomeUnknown, Effect::Unknown)]).await;
+    for (endpoint, kind, effect) in [
+        (&frozen, ErrorKind::Unavailable, Effect::None),
+        (&hanging.endpoint, ErrorKind::DeadlineExceeded, Effect::Unknown),
+        (&undecided.endpoint, ErrorKind::DeadlineExceeded, Effect::Unknown),
+    ] {
+        let begun = Instant::now();
+        let error = client([endpoint; 4], TIMEOUT).write(&write()).await.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (kind, effect), "{error:?}");
+        assert!((TIMEOUT / 2..3 * TIMEOUT).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    }
+    assert_eq!(hanging.received("grpc-timeout").len(), 1);
+    let error = client([&hanging.endpoint], TIMEOUT).check(&check()).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::DeadlineExceeded, Effect::None), "{error:?}");
+}
+
+#[tokio::test]
+async fn what_cannot_be_sent_is_refused_before_any_request() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    let builder = || Client::builder([&node.endpoint]);
+    for builder in [
+        Client::builder(Vec::<String>::new()),
+        Client::builder(["not an address"]),
+        builder().key("a\nkey"),
+        builder().store("not a name"),
+    ] {
+        assert_eq!(builder.build().unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
+    let builder = builder().key("secret").timeout(Duration::MAX);
+    let client = builder.clone().build().unwrap();
+    assert!(!format!("{builder:?} {client:?}").contains("secret"));
+    let error = client.write(&write().idempotency_key("")).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect(), node.received(KEY).len()), (ErrorKind::InvalidInput, Effect::None, 0));
+    client.write(&write()).await.expect("a timeout may be as long as it likes");
+}
+
+#[test]
+fn requests_say_what_was_asked() {
+    let plan = Object::new("document", "plan");
+    let staff = Subject::set(&Object::new("group", "staff"), "member");
+    let updates = write().create(&plan, "editor", staff.clone()).delete(&plan, "viewer", staff).request.updates;
+    let operations: Vec<_> = updates.iter().map(|update| update.operation()).collect();
+    assert_eq!(operations, [Operation::Touch, Operation::Create, Operation::Delete]);
+    let created = updates[1].relationship.clone().unwrap();
+    assert_eq!((created.relation, created.subject.unwrap().optional_relation), ("editor".into(), "member".into()));
+    let requirement = |check: Check| check.request.consistency.and_then(|consistency| consistency.requirement);
+    assert_eq!(requirement(check()), None);
+    assert_eq!(requirement(check().fully_consistent()), Some(Requirement::FullyConsistent(true)));
+    let token = ZedToken { token: ZOOKIE.to_owned() };
+    assert_eq!(requirement(check().at_least_as_fresh(ZOOKIE)), Some(Requirement::AtLeastAsFresh(token)));
+}
