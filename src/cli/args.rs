@@ -130,11 +130,11 @@ enum Command {
 impl Cli {
     /// What an interrupted long command leaves behind, and how to continue. `None` for quick commands, and for those
     /// that report it themselves.
-    pub(super) fn what_is_left(&self) -> Option<&'static str> {
+    pub(super) fn interruption_hint(&self) -> Option<&'static str> {
         match &self.command {
-            Command::Backup(backup) => backup.what_is_left(),
-            Command::Migrate(migrate) => migrate.what_is_left(),
-            Command::Cluster(cluster) => cluster.what_is_left(),
+            Command::Backup(backup) => backup.interruption_hint(),
+            Command::Migrate(migrate) => migrate.interruption_hint(),
+            Command::Cluster(cluster) => cluster.interruption_hint(),
             Command::Restore(_) => Some("the unfinished data is not used; repeat the command to start again"),
             Command::Bench(_) => {
                 Some("the loaded data stays in the cluster, and the next run with the same data uses it")

@@ -51,24 +51,24 @@ pub(super) struct Batches<S, T> {
 impl<R: std::io::BufRead, T: Line> Batches<Lines<R, T>, T> {
     /// Creates batches of at most `size` relationships, one a line, after skipping the first `skip` lines.
     pub(super) fn new(input: R, size: usize, repeats: Duplicates, skip: u64) -> Self {
-        Self::of(Lines::new(input, skip), size, repeats, skip)
+        Self::new(Lines::new(input, skip), size, repeats, skip)
     }
 }
 
 impl<S: Records<Item = T>, T: Line> Batches<S, T> {
     /// Creates batches of at most `size` records. `records` must already omit the first `skip` lines.
-    pub(super) fn of(records: S, size: usize, repeats: Duplicates, skip: u64) -> Self {
+    pub(super) fn new(records: S, size: usize, repeats: Duplicates, skip: u64) -> Self {
         assert!(size > 0, "an empty batch would never end");
         Self { item: PhantomData, records, size, repeats, skip, failed: None, ended: false }
     }
 
-    /// Reads and parses on a separate thread, at most `most` batches ahead.
-    pub(super) fn ahead(self, most: usize) -> ReceiverStream<Result<Batch<T>, LineError>>
+    /// Reads and parses on a separate thread, at most `max_batches` batches ahead.
+    pub(super) fn ahead(self, max_batches: usize) -> ReceiverStream<Result<Batch<T>, LineError>>
     where
         S: Send + 'static,
         T: Send + 'static,
     {
-        let (sender, receiver) = mpsc::channel(most);
+        let (sender, receiver) = mpsc::channel(max_batches);
         // A plain thread: a task that waits for standard input would delay the shutdown of the runtime.
         std::thread::spawn(move || {
             for batch in self {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_lines_are_not_judged() {
+    fn skipped_lines_are_not_validated() {
         let text = format!("\nnonsense\n{}\n", doc(1));
         assert_eq!(batches(text.as_bytes(), 10, Duplicates::Keep, 2), (vec![(vec![doc(1)], 3, 3)], None));
         assert!(batches(text.as_bytes(), 10, Duplicates::Keep, 1).1.is_some(), "one line too few is skipped");

@@ -1,4 +1,5 @@
 //! Files with data of a store. They show who may do what, so only their owner may read them, whatever the umask is.
+//! Also advises on a node's data folder that belongs to another user.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

@@ -1,4 +1,5 @@
 //! `quorate floor`: the minimum consistency for answers about an object type.
+//! Also parses and formats floors, and changes them by reading and writing back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -180,7 +181,7 @@ pub(super) async fn change(
             let set = cluster.write(async |node| node.consistency().set_floors(request.clone()).await);
             match set.await {
                 Ok(answer) => (answer.version, answer.set_at),
-                Err(error) if came_second(&error) => continue,
+                Err(error) if is_conflict(&error) => continue,
                 Err(error) => return Err(error.into()),
             }
         };
@@ -194,7 +195,7 @@ pub(super) async fn change(
         .hint("`quorate floor list` shows them; try again"))
 }
 
-fn came_second(error: &CallError) -> bool {
+fn is_conflict(error: &CallError) -> bool {
     error.reason().as_deref() == Some("SERIALIZATION_FAILURE")
 }
 

@@ -40,7 +40,7 @@ impl WriteKey {
     }
 
     /// Derives the key from `parts`, in this order: the same parts always give the same key.
-    pub(super) fn of(parts: &[&[u8]]) -> Self {
+    pub(super) fn from_parts(parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new();
         for part in parts {
             hasher.update(&(part.len() as u64).to_be_bytes());
@@ -56,7 +56,7 @@ impl WriteKey {
             0 => self.clone(),
             _ => Self {
                 is_repeated: self.is_repeated,
-                ..Self::of(&[self.key.as_str().as_bytes(), &number.to_be_bytes()])
+                ..Self::from_parts(&[self.key.as_str().as_bytes(), &number.to_be_bytes()])
             },
         }
     }

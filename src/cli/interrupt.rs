@@ -50,7 +50,7 @@ impl Interrupt {
     }
 
     /// Returns the result of `work`, or `None` if a request to stop comes first; then `work` is cancelled.
-    pub(super) async fn unless_asked<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn unless_interrupted<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.asked() => None,
@@ -59,7 +59,7 @@ impl Interrupt {
     }
 
     /// The failure of a command that was stopped during its preparation.
-    pub(super) fn before_the_first(&self) -> Failure {
+    pub(super) fn stopped_in_preparation(&self) -> Failure {
         Failure::with_exit(self.exit(), "stopped before any relationship was written")
             .hint("repeat the command; with --replace, some of the old relationships may already be deleted")
     }
@@ -91,9 +91,9 @@ pub(super) fn end_without_reader() -> Result<(), Failure> {
 
 /// Ends the process on a request to stop, after reporting what that means: for commands that cannot be interrupted
 /// while they wait. Dropping the returned guard switches this off.
-pub(super) fn tell_at_the_end(
+pub(super) fn report_on_interrupt(
     left: &'static str,
-    tell: fn(&Failure, bool),
+    report: fn(&Failure, bool),
     json: bool,
 ) -> Result<InterruptNotice, Failure> {
     let mut interrupt = Interrupt::listen()?;
@@ -103,7 +103,7 @@ pub(super) fn tell_at_the_end(
         if io::stderr().is_terminal() {
             note("");
         }
-        tell(&Failure::with_exit(interrupt.exit(), "stopped before it was done").hint(left), json);
+        report(&Failure::with_exit(interrupt.exit(), "stopped before it was done").hint(left), json);
         std::process::exit(interrupt.exit().code().into());
     });
     Ok(InterruptNotice(task))

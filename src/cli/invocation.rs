@@ -1,5 +1,6 @@
 //! From the words of the command line to the exit code: parses them, runs the command, and reports a failure to a
 //! person or a program.
+//! Options are also accepted in front of their command.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -14,7 +15,7 @@ use super::args;
 use super::args::Cli;
 use super::failure::{Exit, Failure};
 use super::help_text::{laid_out, without_widows};
-use super::interrupt::tell_at_the_end;
+use super::interrupt::report_on_interrupt;
 use super::output::note;
 use super::typos::{in_order, misspelt_variables, pasted_option};
 use crate::config::{variable, without_empty_variables};
@@ -34,7 +35,7 @@ impl Invocation {
         let words: Vec<OsString> = words.into_iter().collect();
         let json = asks_for_json(&words);
         let command = Cli::command();
-        let words = moved_behind(&command, words);
+        let words = move_options_behind_command(&command, words);
         if !json {
             for warning in misspelt_variables(&command, std::env::vars_os().map(|(name, _)| name)) {
                 note(format_args!("warning: {warning}"));
@@ -43,12 +44,15 @@ impl Invocation {
         let mut command = laid_out(without_empty_variables(command));
         // First: such a word may pass for the name of a file, and the command would run without the option.
         if let Some(message) = pasted_option(&command, &words) {
-            return Err(tell(&clap::Error::raw(ErrorKind::UnknownArgument, message + "\n").with_cmd(&command), json));
+            return Err(print_clap_error(
+                &clap::Error::raw(ErrorKind::UnknownArgument, message + "\n").with_cmd(&command),
+                json,
+            ));
         }
         let parsed = command.try_get_matches_from_mut(&words).and_then(|matches| Cli::from_arg_matches(&matches));
         match parsed {
             Ok(cli) => Ok(Self { cli, json }),
-            Err(error) => Err(tell(&directed(error.format(&mut command), &command, &words), json)),
+            Err(error) => Err(print_clap_error(&with_suggestion(error.format(&mut command), &command, &words), json)),
         }
     }
 
@@ -63,7 +67,7 @@ impl Invocation {
 
     async fn perform(self) -> ExitCode {
         // If signals cannot be received, the system ends the command without a report.
-        let _telling = self.cli.what_is_left().and_then(|left| tell_at_the_end(left, report, self.json).ok());
+        let _telling = self.cli.interruption_hint().and_then(|left| report_on_interrupt(left, report, self.json).ok());
         match args::run(self.cli).await {
             Ok(exit) => exit.into(),
             Err(failure) => {
@@ -90,7 +94,7 @@ fn report(failure: &Failure, json: bool) {
 }
 
 /// Makes `error` show what to type instead of `words`.
-fn directed(mut error: clap::Error, command: &Command, words: &[OsString]) -> clap::Error {
+fn with_suggestion(mut error: clap::Error, command: &Command, words: &[OsString]) -> clap::Error {
     let mut at = command;
     for name in words.iter().skip(1) {
         // The parser gave the full name to each command that it came to.
@@ -125,7 +129,7 @@ fn directed(mut error: clap::Error, command: &Command, words: &[OsString]) -> cl
 }
 
 /// Prints help and the version on standard output, mistakes on standard error.
-fn tell(error: &clap::Error, json: bool) -> ExitCode {
+fn print_clap_error(error: &clap::Error, json: bool) -> ExitCode {
     let is_mistake = error.use_stderr();
     if json && is_mistake && error.kind() != ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         report(&mistake(&in_words(&error.render().to_string())), true);
@@ -160,7 +164,7 @@ fn mistake(text: &str) -> Failure {
 
 /// Moves such options behind the names of the command. Words that are not understood stay in place, so that the parser
 /// can report them.
-pub(super) fn moved_behind(command: &Command, words: Vec<OsString>) -> Vec<OsString> {
+pub(super) fn move_options_behind_command(command: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let mut names = Vec::new();
     if !find_names(&words[..end], &mut vec![command], &mut names) {
@@ -262,7 +266,7 @@ mod tests {
             let mut command = Cli::command();
             let words = words(line);
             let error = command.try_get_matches_from_mut(&words).expect_err("a mistake");
-            let told = directed(error, &command, &words).render().to_string();
+            let told = with_suggestion(error, &command, &words).render().to_string();
             assert!(told.contains(expected), "{told}");
         }
     }
@@ -291,7 +295,7 @@ mod tests {
     fn options_may_stand_before_the_command_that_they_are_for() {
         let moved = |line: &str| {
             let words = line.split(' ').map(OsString::from).collect();
-            let words = moved_behind(&Cli::command(), words);
+            let words = move_options_behind_command(&Cli::command(), words);
             words.join(OsStr::new(" ")).into_string().expect("text")
         };
         for (line, expected) in [

@@ -72,7 +72,7 @@ impl<W: Write> Output<W> {
             return Ok(());
         }
         let written = WRITES.during(|| writeln!(self.to, "{line}"));
-        self.judge(written)
+        self.check_written(written)
     }
 
     /// Prints a JSON document on one line.
@@ -91,7 +91,7 @@ impl<W: Write> Output<W> {
             return Ok(());
         }
         let flushed = WRITES.during(|| self.to.flush());
-        self.judge(flushed)
+        self.check_written(flushed)
     }
 
     /// Whether the reader has stopped, so that a listing can end early. A command whose exit code is an answer must
@@ -100,7 +100,7 @@ impl<W: Write> Output<W> {
         self.abandoned
     }
 
-    fn judge(&mut self, written: io::Result<()>) -> Result<(), Failure> {
+    fn check_written(&mut self, written: io::Result<()>) -> Result<(), Failure> {
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 self.abandoned = true;
@@ -199,19 +199,19 @@ mod tests {
         }
     }
 
-    /// Accepts `room` bytes, then fails with this error.
+    /// Accepts `capacity` bytes, then fails with this error.
     struct Ends {
-        room: usize,
+        capacity: usize,
         with: io::ErrorKind,
     }
 
     impl Write for Ends {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            if self.room == 0 {
+            if self.capacity == 0 {
                 return Err(self.with.into());
             }
-            let taken = bytes.len().min(self.room);
-            self.room -= taken;
+            let taken = bytes.len().min(self.capacity);
+            self.capacity -= taken;
             Ok(taken)
         }
 
@@ -222,13 +222,13 @@ mod tests {
 
     #[test]
     fn a_reader_that_stops_is_no_failure_and_a_full_disk_is_one() {
-        let mut output = Output::to(Ends { room: 3, with: io::ErrorKind::BrokenPipe });
+        let mut output = Output::to(Ends { capacity: 3, with: io::ErrorKind::BrokenPipe });
         output.line("first").expect("buffered");
         assert!(!output.is_abandoned());
         output.flush().expect("the reader has gone");
         assert!(output.is_abandoned());
         output.line("second").expect("printed to nobody");
-        let mut output = Output::to(Ends { room: 3, with: io::ErrorKind::StorageFull });
+        let mut output = Output::to(Ends { capacity: 3, with: io::ErrorKind::StorageFull });
         output.line("first").expect("buffered");
         assert!(output.flush().expect_err("no room").message().contains("standard output"));
     }

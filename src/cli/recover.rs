@@ -46,7 +46,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
     let recovery = Recovery::prepare(&args.data_dir).await.map_err(|error| Failure::new(error.to_string()))?;
     let report = recovery.report().clone();
     let old = format!("{:016x}", report.membership.lineage);
-    let tell = |founded: Option<u64>| {
+    let print_result = |founded: Option<u64>| {
         if args.json { print_line(document(&report, founded)) } else { print_line(summary(&report)) }
     };
     match args.abandon_cluster.as_deref() {
@@ -56,7 +56,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             return Err(Failure::usage(message));
         }
         None => {
-            tell(None)?;
+            print_result(None)?;
             if !args.json
                 && let Some(advice) = file_permissions::advice(&args.data_dir)
             {
@@ -75,7 +75,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
         Failure::new(error.to_string())
             .hint("start the node, or repeat the command, to see which cluster it belongs to")
     })?;
-    tell(Some(founded.lineage))?;
+    print_result(Some(founded.lineage))?;
     if !args.json {
         print_line(format_args!(
             "node {} is now the only member of cluster {:016x}",

@@ -96,7 +96,6 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     })
 }
 
-/// Ends the process if it does not end by itself in time.
 /// How every message about a damaged file of a node says so, and what the runbook has its readers look for.
 const DAMAGED: &str = " is damaged";
 
@@ -107,6 +106,7 @@ fn damage_advice(data_dir: &std::path::Path) -> String {
     )
 }
 
+/// Ends the process if it does not end by itself in time.
 fn end_after_grace() {
     std::thread::sleep(SHUTDOWN_TIMEOUT);
     telemetry::finish_log();

@@ -67,7 +67,7 @@ async fn create(connection: &ConnectionArgs, args: CreateArgs) -> Result<Exit, F
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = CreateStoreRequest { name: args.name.to_string(), language: args.language };
     let answer = cluster.write(async |node| node.stores().create_store(request.clone()).await).await?;
-    let store = there(answer.store)?;
+    let store = require_store(answer.store)?;
     let mut document = to_json(&store);
     document["zookie"] = answer.zookie.into();
     print_answer(connection.json, document, store.id)
@@ -125,7 +125,7 @@ Every command uses the store in --store or QUORATE_STORE; otherwise the store th
 async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = cluster.read(async |node| node.stores().get_store(GetStoreRequest {}).await).await?;
-    let store = there(answer.store)?;
+    let store = require_store(answer.store)?;
     let display = display_name(&cluster, &store).await?;
     if connection.json {
         print_line(to_json_with(&store, display.as_ref()))?;
@@ -163,7 +163,7 @@ async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, F
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = DeleteStoreRequest { store: args.which.to_string() };
     let answer = cluster.write(async |node| node.stores().delete_store(request.clone()).await).await?;
-    let store = there(answer.store)?;
+    let store = require_store(answer.store)?;
     let document = json!({ "deleted": to_json(&store), "zookie": answer.zookie });
     print_answer(connection.json, document, format_args!("store {} deleted; its id was {}", store.name, store.id))
 }
@@ -183,7 +183,7 @@ fn to_json_with(store: &Store, display_name: Option<&String>) -> Value {
 }
 
 /// Returns the store in an answer. Fails if there is none.
-fn there(store: Option<Store>) -> Result<Store, Failure> {
+fn require_store(store: Option<Store>) -> Result<Store, Failure> {
     store.ok_or_else(|| Failure::new("the node's answer has no store; use the same version of `quorate` as the node"))
 }
 

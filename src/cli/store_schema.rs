@@ -1,4 +1,4 @@
-//! Reads the schema of a store from a node, for commands that judge something by it.
+//! Reads the schema of a store from a node, for commands that validate something against it.
 
 use super::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use super::failure::Failure;

@@ -12,38 +12,38 @@ pub(super) use crate::validation::{TextFileError, read_text as read_from};
 pub(super) struct Disk;
 
 impl Files for Disk {
-    fn read(&self, path: &Path, most: usize) -> Result<String, TextFileError> {
-        read_file(path, most)
+    fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError> {
+        read_file(path, max_bytes)
     }
 
-    fn read_below(&self, folder: &Path, name: &str, most: usize) -> Result<String, TextFileError> {
-        read_below(folder, name, most)
+    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
+        read_below(folder, name, max_bytes)
     }
 }
 
-/// Reads a regular file of at most `most` bytes, or standard input for `-`. An open pipe is read too: a shell passes the
+/// Reads a regular file of at most `max_bytes` bytes, or standard input for `-`. An open pipe is read too: a shell passes the
 /// output of a command as one, `<(command)`. Opening a named pipe would wait for a writer.
-pub(super) fn read(file: &Path, most: usize) -> Result<String, TextFileError> {
+pub(super) fn read(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
     if file == Path::new("-") {
-        return read_from(io::stdin(), most);
+        return read_from(io::stdin(), max_bytes);
     }
     if fs::read_link(file).is_ok_and(|target| target.as_os_str().as_encoded_bytes().starts_with(b"pipe:[")) {
-        return read_from(File::open(file)?, most);
+        return read_from(File::open(file)?, max_bytes);
     }
-    read_file(file, most)
+    read_file(file, max_bytes)
 }
 
 /// The same for regular files only, for a file name from another file.
-fn read_file(file: &Path, most: usize) -> Result<String, TextFileError> {
+fn read_file(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
     // Check before opening: opening a pipe would wait for a writer.
     if !fs::metadata(file)?.is_file() {
         return Err(TextFileError::Other("it is not a regular file".to_owned()));
     }
-    read_from(File::open(file)?, most)
+    read_from(File::open(file)?, max_bytes)
 }
 
 /// The same for `path`, which a file in `folder` names. The file must be below `folder`, also after following links.
-fn read_below(folder: &Path, path: &str, most: usize) -> Result<String, TextFileError> {
+fn read_below(folder: &Path, path: &str, max_bytes: usize) -> Result<String, TextFileError> {
     let relative = Path::new(path);
     if !relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
         return Err(TextFileError::Other("it is outside the folder of the file that names it".to_owned()));
@@ -56,7 +56,7 @@ fn read_below(folder: &Path, path: &str, most: usize) -> Result<String, TextFile
             "it is a link that leads outside the folder of the file that names it".to_owned(),
         ));
     }
-    read_file(&file, most)
+    read_file(&file, max_bytes)
 }
 
 #[cfg(test)]
@@ -71,14 +71,14 @@ mod tests {
         fs::write(path("umlaut"), "ää").expect("writable");
         fs::write(path("bytes"), b"one\ntw\xf6").expect("writable");
         assert_eq!(read(&path("text"), 12).expect("short"), "twelve bytes");
-        for (name, most, expected) in [
+        for (name, max_bytes, expected) in [
             ("text", 11, "longer"),
             ("umlaut", 2, "longer"),
             ("bytes", 100, "line 2, column 3: not UTF-8"),
             ("absent", 100, "cannot be read"),
             ("", 100, "not a regular file"),
         ] {
-            let error = read(&path(name), most).expect_err(name).to_string();
+            let error = read(&path(name), max_bytes).expect_err(name).to_string();
             assert!(error.contains(expected), "{name}: {error}");
         }
         assert!(read(Path::new("/dev/zero"), 100).expect_err("a device").to_string().contains("not a regular file"));

@@ -29,9 +29,9 @@ pub(super) fn misspelt_variables(command: &Command, names: impl Iterator<Item = 
     variables(command, &mut known);
     let names: BTreeSet<String> = names.filter_map(|name| name.into_string().ok()).collect();
     let warning = |name: &String| {
-        let most_edits = if name.strip_prefix("QUORATE_")?.len() < 8 { 1 } else { 2 };
+        let max_edits = if name.strip_prefix("QUORATE_")?.len() < 8 { 1 } else { 2 };
         let nearest = known.iter().map(|known| (strsim::damerau_levenshtein(known, name), *known)).min()?;
-        (nearest.0 <= most_edits && !names.contains(nearest.1))
+        (nearest.0 <= max_edits && !names.contains(nearest.1))
             .then(|| format!("{name} is ignored; did you mean {}?", nearest.1))
     };
     names.iter().filter_map(warning).collect()

@@ -34,9 +34,11 @@ fn parse_reason(text: &str) -> Result<String, String> {
 
 impl ReasonArgs {
     /// Prepares the connection of a command that writes.
-    pub(super) fn give(&self, connection: &ConnectionArgs) -> ConnectionArgs {
+    pub(super) fn add_to(&self, connection: &ConnectionArgs) -> ConnectionArgs {
         match &self.reason {
-            Some(reason) => connection.saying("quorate-reason", &utf8_percent_encode(reason, ESCAPED).to_string()),
+            Some(reason) => {
+                connection.with_metadata("quorate-reason", &utf8_percent_encode(reason, ESCAPED).to_string())
+            }
             None => connection.clone(),
         }
     }

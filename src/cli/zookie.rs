@@ -57,7 +57,7 @@ pub(super) async fn inspect(connection: &ConnectionArgs, args: &InspectArgs) -> 
     let compared = if args.compare {
         let cluster = connection.open(DEFAULT_TIMEOUT)?;
         let said = cluster.read(async |node| node.cluster().status(StatusRequest {}).await).await?;
-        Some((ZookieState::of(&decoded, &said), said))
+        Some((ZookieState::from_status(&decoded, &said), said))
     } else {
         None
     };
@@ -116,7 +116,7 @@ enum ZookieState {
 }
 
 impl ZookieState {
-    fn of(zookie: &Zookie, said: &StatusResponse) -> Self {
+    fn from_status(zookie: &Zookie, said: &StatusResponse) -> Self {
         let index = zookie.revision.index();
         if said.lineage.is_empty() {
             Self::Waiting
@@ -222,7 +222,7 @@ mod tests {
             (said(own, 9, 10), ZookieState::Behind),
             (said(own, 9, 9), ZookieState::Unheard),
         ] {
-            let found = ZookieState::of(&zookie, &said);
+            let found = ZookieState::from_status(&zookie, &said);
             assert_eq!(found, expected, "{said:?}");
             assert!(!found.to_text(&zookie, &said).is_empty());
         }

@@ -60,7 +60,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
     args.connection.note_all_stores("a backup");
     let mut interrupt = Interrupt::listen()?;
     let mut fetched = BackupProgress::default();
-    let Some(taken) = interrupt.unless_asked(take(&args, &repository, &mut fetched)).await else {
+    let Some(taken) = interrupt.unless_interrupted(create_backup(&args, &repository, &mut fetched)).await else {
         return Err(stopped(&fetched, interrupt.exit()));
     };
     report(&args.connection, &taken?, &fetched)?;
@@ -68,7 +68,11 @@ pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
 }
 
 /// Creates a backup in `repository`, and keeps the progress in `fetched`.
-async fn take(args: &CreateArgs, repository: &Repository, fetched: &mut BackupProgress) -> Result<Manifest, Failure> {
+async fn create_backup(
+    args: &CreateArgs,
+    repository: &Repository,
+    fetched: &mut BackupProgress,
+) -> Result<Manifest, Failure> {
     let known = repository.objects(MAX_HASHES)?;
     let cluster = args.connection.open(TIMEOUT)?;
     let request = CreateBackupRequest { have: known.iter().map(|hash| hash.to_vec()).collect() };

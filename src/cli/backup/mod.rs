@@ -40,7 +40,7 @@ enum BackupCommand {
 impl BackupArgs {
     /// What an interrupted command leaves behind, and how to continue. `None` for quick commands, and for those that
     /// report it elsewhere.
-    pub(super) fn what_is_left(&self) -> Option<&'static str> {
+    pub(super) fn interruption_hint(&self) -> Option<&'static str> {
         match self.command {
             BackupCommand::Verify(_) => Some("no backup was changed; repeat the command to start again"),
             BackupCommand::Remove(_) => Some("repeat the command to remove the rest"),

@@ -133,12 +133,12 @@ impl Repository {
         fs::metadata(self.object(hash)).ok().filter(fs::Metadata::is_file).map(|found| found.len())
     }
 
-    /// The existing objects, at most `most` of them.
-    pub(super) fn objects(&self, most: usize) -> Result<BTreeSet<[u8; 32]>, Failure> {
+    /// The existing objects, at most `max_objects` of them.
+    pub(super) fn objects(&self, max_objects: usize) -> Result<BTreeSet<[u8; 32]>, Failure> {
         let mut found = BTreeSet::new();
         for folder in names(&self.path.join(OBJECTS))? {
             for name in names(&self.path.join(OBJECTS).join(folder))? {
-                if found.len() == most {
+                if found.len() == max_objects {
                     return Ok(found);
                 }
                 if let Ok(hash) = manifest::hash(&name) {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::BenchArgs;
 use super::load_generator::{Levels, LoadLevel, LoadResult, LoadSetup};
-use super::target::PreparedWorkload;
+use super::prepared_workload::PreparedWorkload;
 use crate::cli::failure::Failure;
 
 /// Turns of each level, half of them of the second kind: first, second, second, first, and again. So neither is always the
@@ -20,7 +20,7 @@ pub(super) struct ComparisonSummary {
 }
 
 /// Each level twice: of the first kind, and of the second. `begin` and `end` are told which kind a turn is of.
-pub(super) async fn take_turns(
+pub(super) async fn alternate(
     args: &BenchArgs,
     stage: &LoadSetup,
     kinds: [&PreparedWorkload; 2],

@@ -20,7 +20,8 @@ use super::messages::{
     PutResponse, RangeResponse, WriteResponse,
 };
 use super::operation::{
-    Call, Listing, Operation, judge_allowed, judge_bulk, judge_check, judge_health, judge_import, judge_range,
+    Call, Listing, Operation, verify_bulk, verify_check, verify_health, verify_import, verify_openfga_check,
+    verify_range,
 };
 use crate::model::limits;
 
@@ -75,7 +76,7 @@ impl RequestMetadata {
     }
 
     /// What is wrong with the answer to a write, where it says that it did not wait for all points.
-    fn judge(&self, answer: &MetadataMap) -> Result<(), String> {
+    fn verify_enforced(&self, answer: &MetadataMap) -> Result<(), String> {
         if !self.0.contains_key(AWAIT_HEADER) || answer.get("quorate-enforced").is_some_and(|said| said == "true") {
             return Ok(());
         }
@@ -88,31 +89,31 @@ impl RequestMetadata {
 #[derive(Clone)]
 pub(super) struct NodeConnection {
     grpc: Grpc<Channel>,
-    stamp: RequestMetadata,
+    metadata: RequestMetadata,
 }
 
 impl NodeConnection {
     /// A connection to `endpoint`, which is made when it is first used, on the runtime that this is called on.
-    pub(super) fn new(endpoint: &Endpoint, stamp: RequestMetadata) -> Self {
+    pub(super) fn new(endpoint: &Endpoint, metadata: RequestMetadata) -> Self {
         let grpc = Grpc::new(endpoint.connect_lazy()).max_decoding_message_size(limits::MESSAGE_BYTES);
-        Self { grpc, stamp }
+        Self { grpc, metadata }
     }
 
     /// Makes the call, and holds what comes back against what is right.
     pub(super) async fn perform(&mut self, operation: &Operation) -> Result<OperationResult, Status> {
         let expected = &operation.expected;
-        let judged = match operation.call {
-            Call::Health => judge_health(&self.unary::<HealthResponse>(operation).await?),
-            Call::Check => judge_check(expected, &self.unary::<CheckResponse>(operation).await?),
-            Call::OpenfgaCheck => judge_allowed(expected, &self.unary::<OpenfgaCheckResponse>(operation).await?),
-            Call::BulkCheck => judge_bulk(expected, &self.unary::<BulkCheckResponse>(operation).await?),
-            Call::EtcdRange => judge_range(expected, &self.unary::<RangeResponse>(operation).await?),
+        let verified = match operation.call {
+            Call::Health => verify_health(&self.unary::<HealthResponse>(operation).await?),
+            Call::Check => verify_check(expected, &self.unary::<CheckResponse>(operation).await?),
+            Call::OpenfgaCheck => verify_openfga_check(expected, &self.unary::<OpenfgaCheckResponse>(operation).await?),
+            Call::BulkCheck => verify_bulk(expected, &self.unary::<BulkCheckResponse>(operation).await?),
+            Call::EtcdRange => verify_range(expected, &self.unary::<RangeResponse>(operation).await?),
             Call::EtcdPut | Call::EtcdTransaction => self.unary::<PutResponse>(operation).await.map(|_| Ok(()))?,
-            Call::Import => judge_import(expected, &self.import(operation).await?),
+            Call::Import => verify_import(expected, &self.import(operation).await?),
             Call::LookupResources | Call::LookupSubjects => self.list(operation).await?,
             Call::Write => {
                 let answer = self.answer::<WriteResponse>(operation).await?;
-                if let Err(wrong) = self.stamp.judge(answer.metadata()) {
+                if let Err(wrong) = self.metadata.verify_enforced(answer.metadata()) {
                     return Ok(OperationResult::Wrong(wrong));
                 }
                 return Ok(match answer.into_inner().at {
@@ -121,7 +122,7 @@ impl NodeConnection {
                 });
             }
         };
-        Ok(judged.map_or_else(OperationResult::Wrong, |()| OperationResult::Right(None)))
+        Ok(verified.map_or_else(OperationResult::Wrong, |()| OperationResult::Right(None)))
     }
 
     async fn ready(&mut self) -> Result<(), Status> {
@@ -137,13 +138,13 @@ impl NodeConnection {
         A: Message + Default + Send + 'static,
     {
         self.ready().await?;
-        let request = self.stamp.request(operation.body.clone());
+        let request = self.metadata.request(operation.body.clone());
         self.grpc.unary(request, path(operation.call), BytesCodec::<A>::new()).await
     }
 
     async fn import(&mut self, operation: &Operation) -> Result<ImportResponse, Status> {
         self.ready().await?;
-        let request = self.stamp.request(tokio_stream::once(operation.body.clone()));
+        let request = self.metadata.request(tokio_stream::once(operation.body.clone()));
         let answer =
             self.grpc.client_streaming(request, path(operation.call), BytesCodec::<ImportResponse>::new()).await?;
         Ok(answer.into_inner())
@@ -155,7 +156,7 @@ impl NodeConnection {
             Ok(listing) => listing,
             Err(wrong) => return Ok(Err(wrong)),
         };
-        let request = self.stamp.request(operation.body.clone());
+        let request = self.metadata.request(operation.body.clone());
         let answer =
             self.grpc.server_streaming(request, path(operation.call), BytesCodec::<LookupResponse>::new()).await?;
         let mut found = answer.into_inner();

@@ -167,8 +167,8 @@ impl Chains {
 
     pub(super) fn relationships(self) -> impl Iterator<Item = Relationship> + Send {
         (0..self.count).flat_map(move |chain| {
-            let links = (0..DEEPEST).map(move |level| self.hold(chain, level));
-            links.chain((1..=DEEPEST).map(move |depth| self.hang(chain, depth)))
+            let links = (0..DEEPEST).map(move |level| self.link_relationship(chain, level));
+            links.chain((1..=DEEPEST).map(move |depth| self.document_relationship(chain, depth)))
         })
     }
 
@@ -188,7 +188,7 @@ impl Chains {
     }
 
     /// What link `level` leads to: the next one, or from the last the user.
-    fn hold(&self, chain: u64, level: u64) -> Relationship {
+    fn link_relationship(&self, chain: u64, level: u64) -> Relationship {
         let from = self.id(chain, level);
         let is_last = level + 1 == DEEPEST;
         let next = || self.id(chain, level + 1);
@@ -201,7 +201,7 @@ impl Chains {
     }
 
     /// The document that is `depth` links away from the user.
-    fn hang(&self, chain: u64, depth: u64) -> Relationship {
+    fn document_relationship(&self, chain: u64, depth: u64) -> Relationship {
         let document = self.id(chain, depth);
         let to = self.id(chain, DEEPEST - depth);
         match self.link {
@@ -511,7 +511,7 @@ pub(in crate::cli::bench) struct Lists {
 
 impl Lists {
     pub(super) fn new(tuples: u64) -> Self {
-        let lengths = LIST_SIZES.into_iter().filter(|(_, least)| tuples >= *least).map(|(hits, _)| hits);
+        let lengths = LIST_SIZES.into_iter().filter(|(_, min_tuples)| tuples >= *min_tuples).map(|(hits, _)| hits);
         Self { lists: lengths.flat_map(|hits| (0..COPIES).map(move |copy| List { hits, copy })).collect() }
     }
 
@@ -524,7 +524,7 @@ impl Lists {
     }
 
     /// The lists of this length; none where the dataset is too small for them.
-    pub(in crate::cli::bench) fn of_length(&self, hits: u64) -> Vec<List> {
+    pub(in crate::cli::bench) fn with_length(&self, hits: u64) -> Vec<List> {
         self.lists.iter().copied().filter(|list| list.hits == hits).collect()
     }
 }
@@ -658,18 +658,18 @@ mod tests {
             Self { edges }
         }
 
-        fn of(&self, object: &str, relation: &str) -> &[(String, String)] {
+        fn subjects(&self, object: &str, relation: &str) -> &[(String, String)] {
             self.edges.get(&format!("{object}#{relation}")).map_or(&[], Vec::as_slice)
         }
 
         fn holds(&self, object: &str, name: &str, user: &str) -> bool {
             let relation = |name: &str| {
-                self.of(object, name).iter().any(|(subject, relation)| {
+                self.subjects(object, name).iter().any(|(subject, relation)| {
                     if relation.is_empty() { subject == user } else { self.holds(subject, relation, user) }
                 })
             };
             let arrow = |left: &str, right: &str| {
-                self.of(object, left).iter().any(|(target, _)| self.holds(target, right, user))
+                self.subjects(object, left).iter().any(|(target, _)| self.holds(target, right, user))
             };
             match (object.split(':').next().unwrap(), name) {
                 ("doc", "view") => relation("viewer") || relation("editor") || arrow("parent", "view"),
@@ -728,7 +728,7 @@ mod tests {
     #[test]
     fn picks_are_as_skewed_as_they_say() {
         let mut random = StdRng::seed_from_u64(5);
-        for (pick, least, most) in
+        for (pick, min_hot, max_hot) in
             [(Distribution::Uniform, 150, 250), (Distribution::Pareto, 750, 850), (Distribution::Zipf, 650, 850)]
         {
             let picker = DistributionSampler::new(pick, 1000);
@@ -738,7 +738,7 @@ mod tests {
             }
             times.sort_unstable_by(|a, b| b.cmp(a));
             let hot: u64 = times[..200].iter().sum::<u64>() / 100;
-            assert!((least..most).contains(&hot), "{pick:?}: {hot} of 1000");
+            assert!((min_hot..max_hot).contains(&hot), "{pick:?}: {hot} of 1000");
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct SimulatedPoints {
 /// One point, before it plays.
 struct SimulatedPoint {
     node: Endpoint,
-    stamp: RequestMetadata,
+    metadata: RequestMetadata,
     /// A state that it says to have: nobody needs to send it relationships that it would not look at.
     held: Option<HeldState>,
     end: CancellationToken,
@@ -50,15 +50,15 @@ impl SimulatedPoints {
     pub(super) async fn start(
         count: usize,
         nodes: &[Endpoint],
-        stamp: &RequestMetadata,
+        metadata: &RequestMetadata,
         held: Option<HeldState>,
     ) -> Result<Self, Failure> {
         let mut points = Self { tasks: JoinSet::new(), end: CancellationToken::new() };
         let (ready, mut are_ready) = mpsc::channel(MAX_CONNECTING);
         for number in 0..count {
             let node = nodes[number % nodes.len()].clone();
-            let stamp = stamp.clone();
-            let player = SimulatedPoint { node, stamp, held, end: points.end.clone(), ready: ready.clone() };
+            let metadata = metadata.clone();
+            let player = SimulatedPoint { node, metadata, held, end: points.end.clone(), ready: ready.clone() };
             points.tasks.spawn(player.play());
             if number + 1 >= MAX_CONNECTING {
                 points.next(&mut are_ready).await?;
@@ -104,9 +104,9 @@ impl SimulatedPoint {
         let connection = self.node.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let (words, said) = mpsc::channel(MESSAGE_QUEUE);
         let question = PointQuestion { resource_type: "doc".to_owned(), permission: "viewer".to_owned() };
-        say(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, knows_suspensions: false }))
+        send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, knows_suspensions: false }))
             .await?;
-        let request = self.stamp.stream(ReceiverStream::new(said));
+        let request = self.metadata.stream(ReceiverStream::new(said));
         let mut told = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
         let register = RegisterPoint {
             name: "bench".to_owned(),
@@ -123,7 +123,7 @@ impl SimulatedPoint {
                 message = told.message() => message?,
                 _ = renewals.tick(), if is_registered => {
                     number += 1;
-                    say(&words, Word::Renew(RenewLease { number, confirmed: index })).await?;
+                    send(&words, Word::Renew(RenewLease { number, confirmed: index })).await?;
                     continue;
                 }
                 () = self.end.cancelled() => break,
@@ -132,7 +132,7 @@ impl SimulatedPoint {
             match message.message {
                 Some(Told::Loaded(loaded)) => {
                     index = loaded.index;
-                    say(&words, Word::Register(register.clone())).await?;
+                    send(&words, Word::Register(register.clone())).await?;
                 }
                 Some(Told::Registered(_)) => {
                     is_registered = true;
@@ -145,13 +145,13 @@ impl SimulatedPoint {
                 Some(Told::Changes(changes)) => index = changes.index,
                 Some(Told::Progress(progress)) => {
                     index = progress.index;
-                    say(&words, Word::Confirm(ConfirmIndex { confirmed: index })).await?;
+                    send(&words, Word::Confirm(ConfirmIndex { confirmed: index })).await?;
                 }
-                Some(Told::Fenced(_)) => say(&words, Word::Register(register.clone())).await?,
+                Some(Told::Fenced(_)) => send(&words, Word::Register(register.clone())).await?,
                 Some(_) | None => {}
             }
         }
-        say(&words, Word::Leave(LeavePoints {})).await?;
+        send(&words, Word::Leave(LeavePoints {})).await?;
         // The node ends the stream when it has heard everything.
         drop(words);
         while told.message().await?.is_some() {}
@@ -159,7 +159,7 @@ impl SimulatedPoint {
     }
 }
 
-async fn say(words: &mpsc::Sender<FollowRequest>, word: Word) -> Result<(), Status> {
+async fn send(words: &mpsc::Sender<FollowRequest>, word: Word) -> Result<(), Status> {
     let sent = words.send(FollowRequest { message: Some(word) }).await;
     sent.map_err(|_| Status::unavailable("the node does not receive messages any more"))
 }

@@ -54,7 +54,7 @@ impl LoadLevel {
 pub(super) struct LoadSetup {
     /// The nodes; connections are spread over them in turn.
     pub(super) endpoints: Vec<Endpoint>,
-    pub(super) stamp: RequestMetadata,
+    pub(super) metadata: RequestMetadata,
     pub(super) connections: usize,
     pub(super) threads: usize,
     pub(super) warm_up: Duration,
@@ -84,7 +84,7 @@ impl LoadSetup {
         let from = start + self.warm_up;
         let span = MeasurementWindow { from, until: from + self.seconds };
         let pace = Arc::new(ArrivalSchedule::new(start, load.rate()));
-        let hands = self.deal(scripts);
+        let hands = self.split_among_threads(scripts);
         thread::scope(|scope| {
             let workers: Vec<_> = hands
                 .into_iter()
@@ -113,7 +113,7 @@ impl LoadSetup {
     }
 
     /// A hand of clients for each thread.
-    fn deal(&self, scripts: Vec<OperationSequence>) -> Vec<Vec<OperationSequence>> {
+    fn split_among_threads(&self, scripts: Vec<OperationSequence>) -> Vec<Vec<OperationSequence>> {
         let mut hands: Vec<Vec<OperationSequence>> = (0..self.threads.max(1)).map(|_| Vec::new()).collect();
         let count = hands.len();
         for (at, script) in scripts.into_iter().enumerate() {
@@ -134,10 +134,10 @@ impl LoadSetup {
             }
         };
         sleep_until(span.from);
-        let servers = ProcessUsage::of(&self.pids)?;
+        let servers = ProcessUsage::from_pids(&self.pids)?;
         let own = ProcessUsage::own()?;
         sleep_until(span.until);
-        let later = ProcessUsage::of(&self.pids)?;
+        let later = ProcessUsage::from_pids(&self.pids)?;
         let own_later = ProcessUsage::own()?;
         let used = ProcessUsage { processor: later.processor.saturating_sub(servers.processor), ..later };
         Ok(((!self.pids.is_empty()).then_some(used), own_later.processor.saturating_sub(own.processor)))
@@ -159,7 +159,7 @@ impl LoadSetup {
         let written = runtime.block_on(LocalSet::new().run_until(async {
             let mine = (number..self.connections.max(self.threads)).step_by(self.threads.max(1));
             let lanes: Vec<NodeConnection> = mine
-                .map(|at| NodeConnection::new(&self.endpoints[at % self.endpoints.len()], self.stamp.clone()))
+                .map(|at| NodeConnection::new(&self.endpoints[at % self.endpoints.len()], self.metadata.clone()))
                 .collect();
             let clients: Vec<_> = scripts
                 .into_iter()

@@ -1,4 +1,5 @@
 //! What is counted while operations run: how long they took, what failed, what was answered wrongly.
+//! Also reads the processor time and the memory of processes from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -188,9 +189,9 @@ pub(super) struct ProcessUsage {
 
 impl ProcessUsage {
     /// Of the processes with these ids.
-    pub(super) fn of(pids: &[u32]) -> Result<Self, Failure> {
+    pub(super) fn from_pids(pids: &[u32]) -> Result<Self, Failure> {
         pids.iter().try_fold(Self::default(), |sum, pid| {
-            let one = Self::of_one(&pid.to_string())?;
+            let one = Self::from_pid(&pid.to_string())?;
             Ok(Self {
                 processor: sum.processor + one.processor,
                 resident_bytes: sum.resident_bytes + one.resident_bytes,
@@ -200,10 +201,10 @@ impl ProcessUsage {
 
     /// Of this process.
     pub(super) fn own() -> Result<Self, Failure> {
-        Self::of_one("self")
+        Self::from_pid("self")
     }
 
-    fn of_one(pid: &str) -> Result<Self, Failure> {
+    fn from_pid(pid: &str) -> Result<Self, Failure> {
         let read = |name: &str| {
             let path = format!("/proc/{pid}/{name}");
             fs::read_to_string(&path).map_err(|error| Failure::new(format!("cannot read {path}: {error}")))

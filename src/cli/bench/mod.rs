@@ -19,6 +19,7 @@ mod openfga;
 mod operation;
 mod operation_sequence;
 mod plot;
+mod prepared_workload;
 mod report;
 mod run;
 mod shadow_overhead;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use prost::Message as _;
 use serde_json::json;
 
-use super::ab_comparison::{ComparisonSummary, take_turns};
+use super::ab_comparison::{ComparisonSummary, alternate};
 use super::connection::{NodeConnection, OperationResult};
 use super::dataset::Dataset;
 use super::dataset_import::{self, LOAD_TIMEOUT};
 use super::load_generator::{LoadResult, LoadSetup};
 use super::operation::{Call, Expected, Operation};
 use super::operation_sequence::WriteMethod;
-use super::target::{PreparedWorkload, WorkloadSpec};
+use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::workload::{Workload, empty};
 use super::{BenchArgs, ReadConsistency};
 use crate::cli::connection::Connection;
@@ -39,7 +39,7 @@ pub(super) async fn measure(
 ) -> Result<(Vec<LoadResult>, ComparisonSummary), Failure> {
     let other = prepare(args, dataset, prepared).await?;
     let nothing = |_: bool| std::future::ready(Ok::<(), Failure>(()));
-    let measured = take_turns(args, stage, [prepared, &other], nothing, nothing).await?;
+    let measured = alternate(args, stage, [prepared, &other], nothing, nothing).await?;
     let compared = compare(&measured);
     Ok((measured, compared))
 }

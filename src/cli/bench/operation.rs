@@ -94,12 +94,12 @@ fn decision(permissionship: i32) -> Option<bool> {
 }
 
 /// What is wrong with the answer about the server's health, if anything.
-pub(super) fn judge_health(answer: &HealthResponse) -> Result<(), String> {
+pub(super) fn verify_health(answer: &HealthResponse) -> Result<(), String> {
     if answer.status == SERVING { Ok(()) } else { Err(format!("the server has status {}", answer.status)) }
 }
 
 /// What is wrong with the answer to a check, if anything.
-pub(super) fn judge_check(expected: &Expected, answer: &CheckResponse) -> Result<(), String> {
+pub(super) fn verify_check(expected: &Expected, answer: &CheckResponse) -> Result<(), String> {
     let Expected::Decision(allowed) = expected else { return Err("unexpected decision".to_owned()) };
     match decision(answer.permissionship) {
         Some(said) if said == *allowed => Ok(()),
@@ -108,13 +108,13 @@ pub(super) fn judge_check(expected: &Expected, answer: &CheckResponse) -> Result
 }
 
 /// What is wrong with the answer to a check in OpenFGA's protocol, if anything.
-pub(super) fn judge_allowed(expected: &Expected, answer: &OpenfgaCheckResponse) -> Result<(), String> {
+pub(super) fn verify_openfga_check(expected: &Expected, answer: &OpenfgaCheckResponse) -> Result<(), String> {
     let Expected::Decision(allowed) = expected else { return Err("unexpected decision".to_owned()) };
     if answer.allowed == *allowed { Ok(()) } else { Err(format!("wrong answer: {}", words(Some(answer.allowed)))) }
 }
 
 /// What is wrong with the answer to a bulk check, if anything.
-pub(super) fn judge_bulk(expected: &Expected, answer: &BulkCheckResponse) -> Result<(), String> {
+pub(super) fn verify_bulk(expected: &Expected, answer: &BulkCheckResponse) -> Result<(), String> {
     let Expected::Decisions(allowed) = expected else { return Err("unexpected decisions".to_owned()) };
     if answer.pairs.len() != allowed.len() {
         return Err(format!("answered {} of {} items", answer.pairs.len(), allowed.len()));
@@ -137,13 +137,13 @@ fn words(said: Option<bool>) -> &'static str {
 }
 
 /// What is wrong with the answer to an import, if anything.
-pub(super) fn judge_import(expected: &Expected, answer: &ImportResponse) -> Result<(), String> {
+pub(super) fn verify_import(expected: &Expected, answer: &ImportResponse) -> Result<(), String> {
     let Expected::Loaded(count) = expected else { return Err("unexpected count".to_owned()) };
     if answer.count == *count { Ok(()) } else { Err(format!("loaded {} of {count}", answer.count)) }
 }
 
 /// What is wrong with the answer of etcd, if anything.
-pub(super) fn judge_range(expected: &Expected, answer: &RangeResponse) -> Result<(), String> {
+pub(super) fn verify_range(expected: &Expected, answer: &RangeResponse) -> Result<(), String> {
     let Expected::Value(value) = expected else { return Err("unexpected value".to_owned()) };
     match answer.found.as_slice() {
         [one] if one.value == value => Ok(()),
@@ -203,23 +203,25 @@ mod tests {
             (3, true, false),
             (0, false, false),
         ] {
-            let judged = judge_check(&Expected::Decision(allowed), &CheckResponse { permissionship: said });
-            assert_eq!(judged.is_ok(), is_right, "{said} {allowed}");
-            let judged =
-                judge_allowed(&Expected::Decision(allowed), &OpenfgaCheckResponse { allowed: is_right == allowed });
-            assert_eq!(judged.is_ok(), is_right, "{said} {allowed}");
+            let verified = verify_check(&Expected::Decision(allowed), &CheckResponse { permissionship: said });
+            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
+            let verified = verify_openfga_check(
+                &Expected::Decision(allowed),
+                &OpenfgaCheckResponse { allowed: is_right == allowed },
+            );
+            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
             let pairs = vec![BulkCheckPair { item: Some(BulkCheckItem { permissionship: said }) }];
-            let judged = judge_bulk(&Expected::Decisions([allowed].into()), &BulkCheckResponse { pairs });
-            assert_eq!(judged.is_ok(), is_right, "{said} {allowed}");
+            let verified = verify_bulk(&Expected::Decisions([allowed].into()), &BulkCheckResponse { pairs });
+            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
         }
         let missing = BulkCheckResponse { pairs: vec![BulkCheckPair { item: None }] };
-        judge_bulk(&Expected::Decisions([false].into()), &missing).unwrap_err();
-        judge_bulk(&Expected::Decisions([false, true].into()), &missing).unwrap_err();
-        judge_import(&Expected::Loaded(2), &ImportResponse { count: 1 }).unwrap_err();
-        judge_range(&Expected::Value("v".into()), &RangeResponse { found: vec![] }).unwrap_err();
-        judge_range(&Expected::Value("v".into()), &RangeResponse { found: vec![KeyValue { value: "w".into() }] })
+        verify_bulk(&Expected::Decisions([false].into()), &missing).unwrap_err();
+        verify_bulk(&Expected::Decisions([false, true].into()), &missing).unwrap_err();
+        verify_import(&Expected::Loaded(2), &ImportResponse { count: 1 }).unwrap_err();
+        verify_range(&Expected::Value("v".into()), &RangeResponse { found: vec![] }).unwrap_err();
+        verify_range(&Expected::Value("v".into()), &RangeResponse { found: vec![KeyValue { value: "w".into() }] })
             .unwrap_err();
-        judge_range(&Expected::Value("v".into()), &RangeResponse { found: vec![KeyValue { value: "v".into() }] })
+        verify_range(&Expected::Value("v".into()), &RangeResponse { found: vec![KeyValue { value: "v".into() }] })
             .unwrap();
     }
 

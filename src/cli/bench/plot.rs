@@ -26,13 +26,13 @@ struct Axis {
 
 impl Axis {
     fn over(values: impl Iterator<Item = f64>, at: (f64, f64)) -> Self {
-        let mut least = f64::MAX;
-        let mut most = f64::MIN;
+        let mut min_value = f64::MAX;
+        let mut max_value = f64::MIN;
         for value in values {
-            (least, most) = (least.min(value.max(1.0)), most.max(value.max(1.0)));
+            (min_value, max_value) = (min_value.min(value.max(1.0)), max_value.max(value.max(1.0)));
         }
-        let from = least.log10().floor();
-        Self { from, to: most.log10().ceil().max(from + 1.0), at }
+        let from = min_value.log10().floor();
+        Self { from, to: max_value.log10().ceil().max(from + 1.0), at }
     }
 
     fn place(&self, value: f64) -> f64 {

@@ -7,8 +7,9 @@ use super::connection::RequestMetadata;
 use super::dataset::{Dataset, MIN_RELATIONSHIPS};
 use super::enforcement_points::SimulatedPoints;
 use super::load_generator::{Levels, LoadResult, LoadSetup};
+use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::report::{self, RunSettings};
-use super::target::{PreparedWorkload, Target, WorkloadSpec};
+use super::target::Target;
 use super::workload::Workload;
 use super::{BenchArgs, openfga, plot, shadow_overhead};
 use crate::cli::connection::DEFAULT_TIMEOUT;
@@ -20,11 +21,11 @@ use crate::wire::quorate::v1::HeldState;
 
 pub(in crate::cli) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
     let dataset = Dataset::new(args.tuples.max(MIN_RELATIONSHIPS), args.seed);
-    let (ways, authorization) = args.connection.ways()?;
+    let (endpoints, authorization) = args.connection.endpoints()?;
     let store = args.connection.store_metadata();
     let timeout = args.connection.timeout_or(DEFAULT_TIMEOUT);
-    let stamp = RequestMetadata::new(authorization, store, timeout);
-    let target = Target::new(&args, &ways, &stamp)?;
+    let metadata = RequestMetadata::new(authorization, store, timeout);
+    let target = Target::new(&args, &endpoints, &metadata)?;
     let wanted = WorkloadSpec {
         dataset: &dataset,
         workload: args.workload,
@@ -35,10 +36,10 @@ pub(in crate::cli) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
         loads: !args.no_load,
     };
     let prepared = target.prepare(&wanted).await?;
-    let points = play(&args, &ways, &stamp, &prepared).await?;
+    let points = start_points(&args, &endpoints, &metadata, &prepared).await?;
     let stage = LoadSetup {
-        endpoints: ways,
-        stamp: if points.is_some() { stamp.awaiting() } else { stamp },
+        endpoints,
+        metadata: if points.is_some() { metadata.awaiting() } else { metadata },
         connections: usize::from(args.connections),
         threads: args.threads.map_or_else(half_of_the_processors, usize::from),
         warm_up: args.warm_up,
@@ -62,15 +63,15 @@ pub(in crate::cli) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
     if let Some(points) = points {
         points.leave().await?;
     }
-    tell(&args, &setting, &measured, compared.as_ref())?;
-    judge(&measured)
+    print_report(&args, &setting, &measured, compared.as_ref())?;
+    exit_status(&measured)
 }
 
 /// The enforcement points that are wanted.
-async fn play(
+async fn start_points(
     args: &BenchArgs,
     nodes: &[Endpoint],
-    stamp: &RequestMetadata,
+    metadata: &RequestMetadata,
     prepared: &PreparedWorkload,
 ) -> Result<Option<SimulatedPoints>, Failure> {
     let Some(count) = args.points else { return Ok(None) };
@@ -83,7 +84,7 @@ async fn play(
         _ => None,
     };
     let held = held.map(|state| HeldState { lineage: state.lineage, index: state.revision.index() });
-    SimulatedPoints::start(usize::from(count), nodes, stamp, held).await.map(Some)
+    SimulatedPoints::start(usize::from(count), nodes, metadata, held).await.map(Some)
 }
 
 /// Level after level, until one has a wrong answer.
@@ -143,7 +144,7 @@ fn setting(args: &BenchArgs, dataset: &Dataset, stage: &LoadSetup, prepared: &Pr
     }
 }
 
-fn tell(
+fn print_report(
     args: &BenchArgs,
     setting: &RunSettings,
     measured: &[LoadResult],
@@ -175,7 +176,7 @@ fn tell(
 }
 
 /// A run with a wrong answer, or without any, has failed.
-fn judge(measured: &[LoadResult]) -> Result<Exit, Failure> {
+fn exit_status(measured: &[LoadResult]) -> Result<Exit, Failure> {
     let wrong: u64 = measured.iter().map(|level| level.measurements.wrong).sum();
     if wrong > 0 {
         let which =

@@ -4,11 +4,11 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::BenchArgs;
-use super::ab_comparison::{ComparisonSummary, take_turns};
+use super::ab_comparison::{ComparisonSummary, alternate};
 use super::dataset::SCHEMA;
 use super::load_generator::{LoadResult, LoadSetup};
+use super::prepared_workload::PreparedWorkload;
 use super::report::time;
-use super::target::PreparedWorkload;
 use crate::cli::connection::{Connection, DEFAULT_TIMEOUT};
 use crate::cli::failure::Failure;
 use crate::service::RolloutShare;
@@ -80,7 +80,7 @@ pub(super) async fn measure(
         }
         Ok(())
     };
-    let measured = take_turns(args, stage, [prepared; 2], begin, end).await;
+    let measured = alternate(args, stage, [prepared; 2], begin, end).await;
     // Whatever became of it, the cluster is left without one.
     shadow.stop().await?;
     let measured = measured?;

@@ -3,17 +3,14 @@
 
 use std::sync::Arc;
 
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use tonic::transport::Endpoint;
 
 use super::connection::{NodeConnection, RequestMetadata};
-use super::dataset::{Dataset, Question, SCHEMA};
-use super::dataset_import::{ImportResult, LOAD_TIMEOUT};
-use super::load_generator::LoadLevel;
-use super::operation::Operation;
-use super::operation_sequence::{NewRelationships, OperationCycle, OperationSequence, ReadYourWrites, WriteMethod};
-use super::workload::{Workload, WorkloadArgs};
+use super::dataset::{Question, SCHEMA};
+use super::dataset_import::LOAD_TIMEOUT;
+use super::operation_sequence::WriteMethod;
+use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
+use super::workload::Workload;
 use super::{BenchArgs, ReadConsistency, dataset_import, etcd, openfga, workload};
 use crate::cli::connection::Connection;
 use crate::cli::failure::Failure;
@@ -28,9 +25,9 @@ pub(super) enum Target {
 }
 
 impl Target {
-    pub(super) fn new(args: &BenchArgs, ways: &[Endpoint], stamp: &RequestMetadata) -> Result<Self, Failure> {
+    pub(super) fn new(args: &BenchArgs, endpoints: &[Endpoint], metadata: &RequestMetadata) -> Result<Self, Failure> {
         let connection = &args.connection;
-        let lane = || Box::new(NodeConnection::new(&ways[0], stamp.clone()));
+        let lane = || Box::new(NodeConnection::new(&endpoints[0], metadata.clone()));
         if args.etcd {
             return Ok(Self::Etcd { lane: lane() });
         }
@@ -129,67 +126,4 @@ async fn prepare_etcd(lane: &NodeConnection, wanted: &WorkloadSpec<'_>) -> Resul
         zookie: Requirement::FullyConsistent(true),
         loaded: None,
     })
-}
-
-// What is to be prepared for a run, what a target is then asked, and by which client.
-
-/// What is to be prepared.
-pub(super) struct WorkloadSpec<'a> {
-    pub(super) dataset: &'a Dataset,
-    pub(super) workload: Workload,
-    pub(super) args: &'a WorkloadArgs,
-    pub(super) lag: ReadConsistency,
-    pub(super) zookie: Option<&'a str>,
-    pub(super) seed: u64,
-    pub(super) loads: bool,
-}
-
-/// What a target is asked, ready to be sent.
-pub(super) struct PreparedWorkload {
-    pub(super) operations: Arc<[Operation]>,
-    pub(super) by: WriteMethod,
-    /// How a client that reads its own writes begins.
-    pub(super) zookie: Requirement,
-    pub(super) loaded: Option<ImportResult>,
-}
-
-impl PreparedWorkload {
-    /// What each client does.
-    pub(super) fn scripts(&self, args: &BenchArgs, load: LoadLevel, run: &str) -> Vec<OperationSequence> {
-        let clients = load.clients();
-        let items = args.what.items(args.workload);
-        let share = args.what.write_share();
-        let script = |client: usize| {
-            let name = format!("{run}-{client}");
-            let random = || StdRng::seed_from_u64(args.seed.wrapping_add(client as u64));
-            let turn = || OperationCycle::new(self.operations.clone(), client, clients);
-            match args.workload {
-                Workload::Write | Workload::Import => {
-                    OperationSequence::Writes(NewRelationships::new(self.by, name, items))
-                }
-                Workload::ReadYourWrites => {
-                    OperationSequence::Own(Box::new(ReadYourWrites::new(name, share, self.zookie.clone(), random())))
-                }
-                Workload::Mix => OperationSequence::Mixed {
-                    turn: turn(),
-                    writes: NewRelationships::new(self.by, name, 1),
-                    share,
-                    random: Box::new(random()),
-                },
-                Workload::Empty
-                | Workload::Flat
-                | Workload::Negative
-                | Workload::NestedGroups
-                | Workload::ArrowChain
-                | Workload::FanOut
-                | Workload::SetAlgebra
-                | Workload::CacheHot
-                | Workload::CacheCold
-                | Workload::LookupResources
-                | Workload::LookupSubjects
-                | Workload::BulkCheck => OperationSequence::Prepared(turn()),
-            }
-        };
-        (0..clients).map(script).collect()
-    }
 }

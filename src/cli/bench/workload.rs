@@ -195,9 +195,9 @@ impl WorkloadContext<'_> {
     }
 
     /// Direct checks, all different, at most as many as there are.
-    fn distinct(&self, most: u64) -> Arc<[Operation]> {
+    fn distinct(&self, max_operations: u64) -> Arc<[Operation]> {
         let flat = &self.dataset.flat;
-        (0..most.min(flat.pairs())).map(|at| self.check(&flat.nth_pair(at))).collect()
+        (0..max_operations.min(flat.pairs())).map(|at| self.check(&flat.nth_pair(at))).collect()
     }
 
     fn miss(&self, document: u64, random: &mut StdRng) -> Question {
@@ -238,7 +238,7 @@ impl WorkloadContext<'_> {
     }
 
     fn lookups(&self, ask: impl Fn(List) -> Operation) -> Result<Arc<[Operation]>, Failure> {
-        let lists = self.dataset.lists.of_length(self.args.hits);
+        let lists = self.dataset.lists.with_length(self.args.hits);
         if !lists.is_empty() {
             return Ok(lists.into_iter().map(ask).collect());
         }

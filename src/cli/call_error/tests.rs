@@ -90,7 +90,7 @@ fn why_there_is_no_connection_is_known() {
 fn who_hangs_up_may_be_somebody_else() {
     for (kind, is_nobody) in [(std::io::ErrorKind::BrokenPipe, true), (std::io::ErrorKind::TimedOut, false)] {
         let error = local(CallKind::Read, std::io::Error::from(kind));
-        assert_eq!(error.met_nobody(), is_nobody, "{error:?}");
+        assert_eq!(error.reached_no_server(), is_nobody, "{error:?}");
         let failure = Failure::from(error);
         assert_eq!(failure.message().contains("closed the connection"), is_nobody, "{failure:?}");
     }

@@ -50,7 +50,7 @@ fn parse_peer(text: &str) -> Result<String, String> {
 
 /// Explains why the node was not admitted. The usual hint is about calls to members, but this one went to a new node.
 fn refused(error: CallError) -> Failure {
-    let is_refused = error.code() == Code::Unavailable && !error.met_nobody();
+    let is_refused = error.code() == Code::Unavailable && !error.reached_no_server();
     let failure = Failure::from(error);
     if !is_refused {
         return failure;
@@ -94,7 +94,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
             Stage::Voter | Stage::Learner => {
                 bar.finish_and_clear();
                 let done = done(connection, &step);
-                tell_of_former_self(connection, step.node_id).await;
+                note_former_id(connection, step.node_id).await;
                 return done;
             }
         }
@@ -131,7 +131,7 @@ fn waits_for(step: &JoinProgress) -> String {
 /// Tells the user about an old id of the node. A node that lost its data gets a new id; the old one stays a member, and
 /// counts in every majority, until it is removed. Members refuse the join until then, except those of an earlier
 /// version.
-async fn tell_of_former_self(connection: &ConnectionArgs, node_id: u64) {
+async fn note_former_id(connection: &ConnectionArgs, node_id: u64) {
     // Ignore errors: the node has joined anyway.
     let Ok(node) = connection.open(DEFAULT_TIMEOUT) else { return };
     let Ok(said) = ask(&node).await else { return };

@@ -58,7 +58,7 @@ pub(super) async fn promote(connection: &ConnectionArgs, args: MemberArgs) -> Re
     let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
     let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().promote(PromoteRequest { node_id }).await);
-    let answer = patiently(connection, asked).await?;
+    let answer = await_with_notice(connection, asked).await?;
     done(connection, node_id, answer.changed, "has a vote")
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn demote(connection: &ConnectionArgs, args: MemberArgs) -> Res
     let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
     let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().demote(DemoteRequest { node_id }).await);
-    let answer = patiently(connection, asked).await?;
+    let answer = await_with_notice(connection, asked).await?;
     done(connection, node_id, answer.changed, "is a learner")
 }
 
@@ -74,12 +74,12 @@ pub(super) async fn remove(connection: &ConnectionArgs, args: MemberArgs) -> Res
     let cluster = connection.open(MEMBER_CHANGE_TIMEOUT)?;
     let node_id = args.node;
     let asked = cluster.write(async |node| node.cluster().remove(RemoveRequest { node_id }).await);
-    let answer = patiently(connection, asked).await?;
+    let answer = await_with_notice(connection, asked).await?;
     done(connection, node_id, answer.changed, "is removed")
 }
 
 /// Waits for `answer`, and says so after a while: if there is no leader, the node waits for one until the time limit.
-async fn patiently<T>(connection: &ConnectionArgs, answer: impl Future<Output = T>) -> T {
+async fn await_with_notice<T>(connection: &ConnectionArgs, answer: impl Future<Output = T>) -> T {
     tokio::pin!(answer);
     if let Ok(answer) = tokio::time::timeout(WAIT_NOTICE_AFTER, &mut answer).await {
         return answer;

@@ -2,6 +2,7 @@
 
 mod dashboard;
 mod join;
+mod json;
 mod member;
 mod overview;
 mod problems;
@@ -61,7 +62,7 @@ enum ClusterCommand {
 
 impl ClusterArgs {
     /// What an interrupted command leaves behind, and how to continue; `None` if it changes nothing.
-    pub(super) fn what_is_left(&self) -> Option<&'static str> {
+    pub(super) fn interruption_hint(&self) -> Option<&'static str> {
         match self.command {
             ClusterCommand::Status(_) => None,
             ClusterCommand::Join(_) => Some("the node may continue to join; repeat the command to follow its progress"),

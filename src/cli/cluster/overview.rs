@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::problems::{problem_json, problem_text, problems};
 use crate::api::{divergence, warnings_of};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, table};
@@ -26,7 +23,7 @@ pub(super) struct ClusterOverview {
     /// Why there is no connection to a member, as far as that is known.
     unreached: BTreeMap<u64, String>,
     /// The problems that the asked node sees.
-    told: Vec<Problem>,
+    reported: Vec<Problem>,
 }
 
 impl ClusterOverview {
@@ -43,7 +40,7 @@ impl ClusterOverview {
             members: members.into_iter().map(|said| said.filter(|said| !waits(said))).collect(),
             empty,
             unreached: BTreeMap::new(),
-            told: Vec::new(),
+            reported: Vec::new(),
         }
     }
 
@@ -53,13 +50,13 @@ impl ClusterOverview {
     }
 
     /// Adds the problems that the asked node sees.
-    pub(super) fn with_told(self, told: Vec<Problem>) -> Self {
-        Self { told, ..self }
+    pub(super) fn with_reported_problems(self, reported: Vec<Problem>) -> Self {
+        Self { reported, ..self }
     }
 
     /// The problems that the asked node sees.
-    pub(super) fn told(&self) -> &[Problem] {
-        &self.told
+    pub(super) fn reported_problems(&self) -> &[Problem] {
+        &self.reported
     }
 
     /// The answer of each member or of the node that waits at its address, or why there is none.
@@ -234,69 +231,16 @@ pub(in crate::cli) fn state_name(state: State) -> &'static str {
     }
 }
 
-// The state of the cluster with its problems as JSON, for programs.
-
-/// The state as JSON.
-pub(super) fn to_json(view: &ClusterOverview) -> Value {
-    let members: Vec<_> = view
-        .rows()
-        .map(|(member, said)| {
-            json!({
-                "node_id": member.node_id,
-                "client_address": member.client_address,
-                "peer_address": member.peer_address,
-                "voter": member.voter,
-                "region": member.region,
-                "zone": member.zone,
-                "matched_index": member.matched_index,
-                "round_trip_ms": member.round_trip_ms,
-                "lag": said.and_then(|said| view.lag(said)),
-                "waiting_to_join": view.is_empty(member.node_id),
-                "status": said.map(status_json),
-            })
-        })
-        .collect();
-    let mut json = status_json(view.asked());
-    json["members"] = Value::Array(members);
-    json["problems"] = problems(view).iter().map(problem_json).collect();
-    json
-}
-
-fn status_json(said: &StatusResponse) -> Value {
-    json!({
-        "node_id": said.node_id,
-        "state": state_name(said.state()),
-        "lineage": said.lineage,
-        "term": said.term,
-        "leader_id": said.leader_id,
-        "last_log_index": said.last_log_index,
-        "committed_index": said.committed_index,
-        "oldest_index": said.oldest_index,
-        "applied_index": said.applied_index,
-        "snapshot_index": said.snapshot_index,
-        "purged_index": said.purged_index,
-        "state_hash": said.state_hash,
-        "log_entries_appended": said.log_entries_appended,
-        "log_fsyncs": said.log_fsyncs,
-        "version": said.version,
-        "state_age_ms": said.state_age_ms,
-        "checks_answered": said.checks_answered,
-        "writes_committed": said.writes_committed,
-        "leader_changes": said.leader_changes,
-        "feature_level": said.feature_level,
-        "highest_feature_level": said.highest_feature_level,
-        "home_region": said.home_region,
-        "confirmed_ms": said.confirmed_ms,
-        "warnings": said.warnings,
-        "warning_codes": said.warning_codes,
-    })
+/// A problem for people.
+pub(super) fn problem_text(problem: &Problem) -> String {
+    format!("{} ({})", problem.message, problem.runbook)
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
-    use super::super::overview::to_json;
+    use super::super::json::to_json;
     use super::*;
 
     fn said(node_id: u64, applied_index: u64, state_hash: &str) -> StatusResponse {

@@ -3,8 +3,6 @@
 //! The asked node computes the list. The command adds what the answers that it got itself show, by the same rules: a node
 //! of an earlier version has no list, and no node knows whether clients reach the others.
 
-use serde_json::{Value, json};
-
 use super::overview::ClusterOverview;
 use crate::api::{Observer, ProblemKind, find_problems};
 use crate::wire::quorate::v1::Problem;
@@ -12,34 +10,17 @@ use crate::wire::quorate::v1::Problem;
 /// All problems, those of the whole cluster first.
 pub(super) fn problems(view: &ClusterOverview) -> Vec<Problem> {
     let own = find_problems(view.asked(), &view.reports(), Observer::Client);
-    let is_known = |told: &Problem| {
+    let is_known = |reported: &Problem| {
         // To the other nodes, one that has lost its data is one that does not answer.
         let is_cause =
-            |own: &Problem| own.code == ProblemKind::NodeEmpty.code() && told.code == ProblemKind::NoAnswer.code();
-        let is_same = |own: &Problem| own.code == told.code && own.warning == told.warning;
-        own.iter().any(|own| own.node_id == told.node_id && (is_same(own) || is_cause(own)))
+            |own: &Problem| own.code == ProblemKind::NodeEmpty.code() && reported.code == ProblemKind::NoAnswer.code();
+        let is_same = |own: &Problem| own.code == reported.code && own.warning == reported.warning;
+        own.iter().any(|own| own.node_id == reported.node_id && (is_same(own) || is_cause(own)))
     };
-    let more = view.told().iter().filter(|told| !is_known(told));
+    let more = view.reported_problems().iter().filter(|reported| !is_known(reported));
     let mut all: Vec<Problem> = own.iter().chain(more).cloned().collect();
     all.sort_by_key(|problem| problem.node_id);
     all
-}
-
-/// A problem for people.
-pub(super) fn problem_text(problem: &Problem) -> String {
-    format!("{} ({})", problem.message, problem.runbook)
-}
-
-/// A problem for programs.
-pub(super) fn problem_json(problem: &Problem) -> Value {
-    json!({
-        "code": problem.code,
-        "node_id": problem.node_id,
-        "message": problem.message,
-        "warning": Some(&problem.warning).filter(|warning| !warning.is_empty()),
-        "critical": problem.critical,
-        "runbook": problem.runbook,
-    })
 }
 
 #[cfg(test)]
@@ -66,9 +47,10 @@ mod tests {
         };
         assert_eq!(codes(&view), ["NO_ANSWER 2", "NODE_EMPTY 3"], "a node of an earlier version tells nothing");
 
-        let told = [("NO_ANSWER", Some(2)), ("NO_ANSWER", Some(3)), ("NO_ANSWER", Some(4)), ("SOURCE_STALLED", None)];
-        let told = told.map(|(code, node_id)| Problem { code: code.to_owned(), node_id, ..Problem::default() });
-        let view = view.with_told(told.into());
+        let reported =
+            [("NO_ANSWER", Some(2)), ("NO_ANSWER", Some(3)), ("NO_ANSWER", Some(4)), ("SOURCE_STALLED", None)];
+        let reported = reported.map(|(code, node_id)| Problem { code: code.to_owned(), node_id, ..Problem::default() });
+        let view = view.with_reported_problems(reported.into());
         assert_eq!(codes(&view), ["SOURCE_STALLED 0", "NO_ANSWER 2", "NODE_EMPTY 3", "NO_ANSWER 4"]);
         assert!(problems(&view)[1].message.ends_with(": certificate expired"));
     }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 
-use super::overview::{ClusterOverview, to_json};
-use super::problems::{problem_text, problems};
+use super::json::to_json;
+use super::overview::{ClusterOverview, problem_text};
+use super::problems::problems;
 use crate::api::ProblemKind;
 use crate::cli::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::duration::parse_timeout;
@@ -67,14 +68,14 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
     let (node, asked) = ask_a_member(connection).await?;
     let answers = join_all(asked.members.iter().map(|member| ask_member(connection, &asked, member)));
-    let (answers, told) = join(answers, ask_problems(&node, &asked)).await;
+    let (answers, reported) = join(answers, ask_problems(&node, &asked)).await;
     let unreached = asked.members.iter().zip(&answers).filter_map(|(member, answer)| match answer {
         Err(Some(why)) => Some((member.node_id, why.clone())),
         Ok(_) | Err(None) => None,
     });
     let unreached = unreached.collect();
     let view = ClusterOverview::new(asked, answers.into_iter().map(Result::ok).collect());
-    let view = view.with_unreached(unreached).with_told(told);
+    let view = view.with_unreached(unreached).with_reported_problems(reported);
     let mut output = Output::new();
     if connection.json {
         output.json(&to_json(&view))?;

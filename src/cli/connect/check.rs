@@ -9,7 +9,7 @@ use quorate_connect::{kafka, postgres, scim};
 use serde_json::json;
 
 use super::scim::ScimArgs;
-use super::source_args::{Location, SourceArgs, failed, misfit};
+use super::source_args::{Location, SourceArgs, failed, invalid_mapping};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{Output, note};
@@ -56,7 +56,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
             None
         }
         Some(Location::Scim(settings)) => {
-            let tables = scim::ScimTables::bind(&mapping).map_err(|problems| misfit(file, &problems))?;
+            let tables = scim::ScimTables::bind(&mapping).map_err(|problems| invalid_mapping(file, &problems))?;
             ScimArgs::default().endpoint(file, &settings)?;
             Some(scim::preview(&tables))
         }
@@ -73,7 +73,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
         },
     };
     if !problems.is_empty() {
-        return Err(misfit(file, &problems));
+        return Err(invalid_mapping(file, &problems));
     }
     let is_good = show(connection.json, &mapping, seen.as_ref(), schema.as_ref())?;
     Ok(if is_good { Exit::Done } else { Exit::Failed })
@@ -107,17 +107,17 @@ fn show(json: bool, mapping: &Mapping, seen: Option<&Preview>, schema: Option<&S
             output.line(format_args!("{}: {} rows", table.table, table.rows.len()))?;
         }
         for (key, given) in &table.rows {
-            let judged = given.clone().and_then(|tuples| judge(tuples, schema));
-            is_good &= judged.is_ok();
+            let validated = given.clone().and_then(|tuples| validate_tuples(tuples, schema));
+            is_good &= validated.is_ok();
             if json {
                 let table = table.table.to_string();
-                output.json(&match judged {
+                output.json(&match validated {
                     Ok(texts) => json!({ "table": table, "key": key.as_str(), "relationships": texts }),
                     Err(error) => json!({ "table": table, "key": key.as_str(), "error": error }),
                 })?;
                 continue;
             }
-            match judged {
+            match validated {
                 Ok(texts) if texts.is_empty() => output.line(format_args!("  {key}: nothing"))?,
                 Ok(texts) => output.line(format_args!("  {key}: {}", texts.join("  ")))?,
                 Err(error) => output.line(format_args!("  {key}: error: {error}"))?,
@@ -132,7 +132,7 @@ fn show(json: bool, mapping: &Mapping, seen: Option<&Preview>, schema: Option<&S
     Ok(is_good)
 }
 
-fn judge(tuples: Vec<Tuple>, schema: Option<&Schema>) -> Result<Vec<String>, String> {
+fn validate_tuples(tuples: Vec<Tuple>, schema: Option<&Schema>) -> Result<Vec<String>, String> {
     for tuple in &tuples {
         schema
             .map_or(Ok(()), |schema| schema.check_tuple(tuple))

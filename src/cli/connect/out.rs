@@ -1,4 +1,5 @@
 //! `quorate connect out`: writes changes in the cluster to systems that cannot watch it themselves.
+//! Also has the calls of an output, and the flags for its file and target.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -25,7 +26,7 @@ use tonic::{Request, Status, Streaming};
 use crate::cli::call_error::CallError;
 use crate::cli::connect::explain;
 use crate::cli::connect::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
-use crate::cli::connect::source_args::{failed, misfit, read_password};
+use crate::cli::connect::source_args::{failed, invalid_mapping, read_password};
 use crate::cli::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::{Output, note, print_line};
@@ -88,7 +89,7 @@ pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Resul
             }
         }
         OutputContent::Changes(changes) => {
-            judge_relations(&schema, changes)?;
+            validate_relations(&schema, changes)?;
             if let Some(OutputTarget::Postgres(address)) = &to {
                 let (relations, statements): (Vec<String>, Vec<String>) = changes.sql().into_iter().unzip();
                 let refused = judge(address, &statements).await.map_err(|error| Failure::new(error.to_string()))?;
@@ -128,7 +129,7 @@ fn show(output: &mut Output, json: bool, outline: &OutputConfig, shape: &TablePl
 
 /// Checks that each relation exists, and that its statements include the caveat and the expiration of its
 /// relationships. Notes if they mistake subjects for each other.
-fn judge_relations(schema: &Schema, changes: &RelationshipSelection) -> Result<(), Failure> {
+fn validate_relations(schema: &Schema, changes: &RelationshipSelection) -> Result<(), Failure> {
     for relation in changes.relations() {
         let Question { definition, member } = relation;
         let known = schema.definitions.get(definition);
@@ -193,8 +194,8 @@ async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exi
     let stop = CancellationToken::new();
     let listening = stop_when_asked(stop.clone())?;
     let screen = ProgressDisplay::new();
-    let tell = |news: ConnectorEvent| screen.show(&news);
-    let ended = job.run(&store, &tell, &metrics, &stop).await;
+    let on_event = |news: ConnectorEvent| screen.show(&news);
+    let ended = job.run(&store, &on_event, &metrics, &stop).await;
     listening.abort();
     screen.clear();
     ended.map(|()| Exit::Done).map_err(|trouble| failed(&trouble))
@@ -375,7 +376,7 @@ impl TargetArgs {
         let file = &self.outline;
         let text = text_file::read(file, OUTLINE_BYTES)
             .map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
-        OutputConfig::parse(&text).map_err(|problems| misfit(file, &problems))
+        OutputConfig::parse(&text).map_err(|problems| invalid_mapping(file, &problems))
     }
 
     /// The target; `None` if the user named none.

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::check::for_store;
 use super::scim::ScimArgs;
-use super::source_args::{Location, SourceArgs, failed, misfit, missing};
+use super::source_args::{Location, SourceArgs, failed, host_name, invalid_mapping, missing};
 use crate::cli::connect::ConnectorClient;
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::duration::parse_timeout;
@@ -111,7 +111,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         stop_without_parent(stop.clone());
     }
     let screen = ProgressDisplay::new();
-    let tell = |news: ConnectorEvent| {
+    let on_event = |news: ConnectorEvent| {
         metrics.observe(&news);
         screen.show(&news);
     };
@@ -129,23 +129,23 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
                 confirmed: false,
                 compares: !no_comparison,
             };
-            job.follow(&cluster, &tell, &stop).await
+            job.follow(&cluster, &on_event, &stop).await
         }
         Location::Kafka(address) => {
             let RunArgs { reconcile, once, full: is_full, no_comparison, .. } = args;
             let compares = !no_comparison;
             let job = kafka::KafkaConnector { address, mapping, claim, reconcile, once, is_full, compares };
-            job.follow(&cluster, &tell, &stop).await
+            job.follow(&cluster, &on_event, &stop).await
         }
         Location::Scim(_) if args.once || args.full => {
             Err(ConnectorError::Setup("an identity provider calls at any time: leave out --once and --full".to_owned()))
         }
         Location::Scim(settings) => {
             let file = &args.source.mapping;
-            let tables = scim::ScimTables::bind(&mapping).map_err(|problems| misfit(file, &problems))?;
+            let tables = scim::ScimTables::bind(&mapping).map_err(|problems| invalid_mapping(file, &problems))?;
             let endpoint = args.scim.endpoint(file, &settings)?;
             let job = scim::ScimConnector { mapping, tables, claim, endpoint, reconcile: args.reconcile };
-            job.follow(Arc::new(cluster), &tell, &stop).await
+            job.follow(Arc::new(cluster), &on_event, &stop).await
         }
         Location::Lines(file) => {
             // Only by SpiceDB's rules is `double:1.5` no id, and so a value.
@@ -162,7 +162,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
                 is_full: args.full,
                 follows: !args.once && !args.full,
             };
-            job.follow(&cluster, &tell, &stop).await
+            job.follow(&cluster, &on_event, &stop).await
         }
     };
     listening.abort();
@@ -189,10 +189,6 @@ pub(super) fn stop_when_asked(stop: CancellationToken) -> Result<tokio::task::Jo
         interrupt.asked_again().await;
         std::process::exit(interrupt.exit().code().into());
     }))
-}
-
-pub(super) fn host_name() -> String {
-    nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_else(|| "connector".to_owned())
 }
 
 /// Shows the progress: on a terminal in one line that changes, otherwise in occasional lines.
@@ -248,7 +244,8 @@ impl ProgressDisplay {
                 last.unsaid = Some(text);
                 return;
             }
-            (last.at, last.unsaid) = (Some(Instant::now()), None);
+            last.at = Some(Instant::now());
+            last.unsaid = None;
         }
         // Repeated messages, such as those of retries, are shown only occasionally.
         last.said.retain(|_, at| at.elapsed() < REPEAT_AFTER);

@@ -9,6 +9,7 @@ use quorate_connect::mapping::ScimSettings;
 use quorate_connect::scim::{BearerTokens, RevocationApi, ScimEndpoint};
 use quorate_edge::{Certificate, TlsFiles};
 
+use super::source_args::host_name;
 use super::{ConnectorClient, explain};
 use crate::cli::failure::Failure;
 use crate::cli::relationship_syntax::object_to_wire;
@@ -46,7 +47,7 @@ impl ScimArgs {
             files.map(Certificate::load).transpose().map_err(|error| Failure::usage(error.to_string()))?;
         let tokens = BearerTokens::load(&beside(&settings.token_file)).map_err(Failure::usage)?;
         let advertise = self.advertise.clone().unwrap_or_else(|| match listen {
-            all if all.ip().is_unspecified() => super::run::host_name(),
+            all if all.ip().is_unspecified() => host_name(),
             SocketAddr::V4(one) => one.ip().to_string(),
             SocketAddr::V6(one) => format!("[{}]", one.ip()),
         });

@@ -143,7 +143,7 @@ pub(super) fn stored_table(table: String) -> String {
 pub(super) fn read_mapping(file: &Path) -> Result<Mapping, Failure> {
     let text = text_file::read(file, MAPPING_BYTES)
         .map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
-    Mapping::parse(&text).map_err(|problems| misfit(file, &problems))
+    Mapping::parse(&text).map_err(|problems| invalid_mapping(file, &problems))
 }
 
 /// The failure if the user named no source.
@@ -159,7 +159,7 @@ pub(super) fn read_password(file: &Path) -> Result<String, Failure> {
 }
 
 /// The failure for an invalid mapping file: the message has the first problem, and the hint all others.
-pub(super) fn misfit(file: &Path, problems: &[Problem]) -> Failure {
+pub(super) fn invalid_mapping(file: &Path, problems: &[Problem]) -> Failure {
     let lines: Vec<String> = problems.iter().map(|problem| format!("{}:{problem}", file.display())).collect();
     let Some((first, more)) = lines.split_first() else { return Failure::usage("the mapping is wrong") };
     let failure = Failure::usage(first.clone()).because("INVALID_MAPPING");
@@ -177,6 +177,11 @@ pub(super) fn failed(trouble: &ConnectorError) -> Failure {
         | ConnectorError::Later(_) => Exit::Failed,
     };
     Failure::with_exit(exit, trouble.to_string())
+}
+
+/// The name of this machine, by which a connector is known to the cluster and to other connectors.
+pub(super) fn host_name() -> String {
+    nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_else(|| "connector".to_owned())
 }
 
 #[cfg(test)]

@@ -83,8 +83,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
         confirmed: is_much || args.yes,
         compares: false,
     };
-    let tell = |news: ConnectorEvent| note(news);
-    job.follow(&cluster, &tell, &CancellationToken::new()).await.map_err(|trouble| failed(&trouble))?;
+    let on_event = |news: ConnectorEvent| note(news);
+    job.follow(&cluster, &on_event, &CancellationToken::new()).await.map_err(|trouble| failed(&trouble))?;
     note("repaired");
     Ok(Exit::Done)
 }

@@ -54,14 +54,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
         (Some(lsn), _) => (false, lsn),
         (None, time) => (true, time.unwrap_or_default()),
     };
-    judge(&cluster, &args.name, is_kafka).await?;
+    require_source_kind(&cluster, &args.name, is_kafka).await?;
     let request = WaitForSourceRequest { source: args.name, version, position_only: false };
     let zookie = cluster.read(async |node| node.connectors().wait_for_source(request.clone()).await).await?.zookie;
     print_answer(connection.json, json!({ "zookie": zookie }), zookie)
 }
 
 /// Fails if the position is for another kind of source: LSNs are for databases, times for topics.
-async fn judge(cluster: &Connection, name: &str, is_kafka: bool) -> Result<(), Failure> {
+async fn require_source_kind(cluster: &Connection, name: &str, is_kafka: bool) -> Result<(), Failure> {
     let request = ListSourcesRequest { source: name.to_owned() };
     let lineage = cluster
         .read(async |node| node.connectors().list_sources(request.clone()).await)

@@ -78,7 +78,7 @@ pub(in crate::cli) struct ConnectionArgs {
 
 impl ConnectionArgs {
     /// Returns the same flags with a released schema version, which all calls then name.
-    pub(in crate::cli) fn under(self, schema_version: Option<SchemaVersionId>) -> Self {
+    pub(in crate::cli) fn with_schema_version(self, schema_version: Option<SchemaVersionId>) -> Self {
         Self { schema_version, ..self }
     }
 
@@ -98,7 +98,7 @@ impl ConnectionArgs {
     }
 
     /// Returns the same flags, with calls that have this metadata. `value` must be printable ASCII.
-    pub(in crate::cli) fn saying(&self, name: &'static str, value: &str) -> Self {
+    pub(in crate::cli) fn with_metadata(&self, name: &'static str, value: &str) -> Self {
         let mut flags = self.clone();
         flags.metadata.push((name, to_metadata(&value)));
         flags
@@ -172,7 +172,7 @@ impl ConnectionArgs {
     }
 
     /// The metadata of the last answer to a write that waits for enforcement points.
-    pub(in crate::cli) fn said(&self) -> Option<MetadataMap> {
+    pub(in crate::cli) fn write_answer_metadata(&self) -> Option<MetadataMap> {
         self.awaited.as_ref()?.lock().clone()
     }
 
@@ -199,7 +199,7 @@ impl ConnectionArgs {
     }
 
     /// The endpoints and the authorization of requests, for callers that make their own connections.
-    pub(in crate::cli) fn ways(&self) -> Result<(Vec<Endpoint>, Option<MetadataValue<Ascii>>), Failure> {
+    pub(in crate::cli) fn endpoints(&self) -> Result<(Vec<Endpoint>, Option<MetadataValue<Ascii>>), Failure> {
         let key = self.key.as_deref();
         let endpoint = |name: &String| self.trust.endpoint(name, key.is_some());
         Ok((self.endpoint.iter().map(endpoint).collect::<Result<_, _>>()?, key.map(authorization).transpose()?))

@@ -24,7 +24,7 @@ pub(in crate::cli) struct PastQuestion {
     /// Whether they say `quorate-past`.
     is_declared: AtomicBool,
     /// Whether the user was told what the answers are about.
-    is_told: AtomicBool,
+    is_announced: AtomicBool,
     /// The backup that is asked, if any: it answers as long as this lives.
     _backup: Box<dyn Debug + Send + Sync>,
 }
@@ -32,7 +32,7 @@ pub(in crate::cli) struct PastQuestion {
 impl PastQuestion {
     /// A question about the state at a time, or else at the zookie of the request.
     pub(in crate::cli) fn new(at: Option<TimestampMs>, backup: impl Debug + Send + Sync + 'static) -> Self {
-        Self { at, is_declared: AtomicBool::new(true), is_told: AtomicBool::new(false), _backup: Box::new(backup) }
+        Self { at, is_declared: AtomicBool::new(true), is_announced: AtomicBool::new(false), _backup: Box::new(backup) }
     }
 
     /// Adds the metadata to a request.
@@ -68,7 +68,7 @@ impl PastQuestion {
         if at != self.at || (self.is_declared() && said(PAST) != Some("true")) {
             return Err(Status::failed_precondition(IGNORED));
         }
-        if !self.is_told.swap(true, Ordering::SeqCst) {
+        if !self.is_announced.swap(true, Ordering::SeqCst) {
             let state = self.at.map_or_else(|| "the zookie".to_owned(), TimestampMs::to_rfc3339);
             let floors = if self.is_declared() { "; floors do not apply" } else { "" };
             note(format_args!("about the past, as of {state}{floors}"));
@@ -106,8 +106,8 @@ mod tests {
         ];
         for (at, is_declared, said, counts) in cases {
             let is_declared = AtomicBool::new(*is_declared);
-            let is_told = AtomicBool::new(true);
-            let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_told, _backup: Box::new(()) };
+            let is_announced = AtomicBool::new(true);
+            let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_announced, _backup: Box::new(()) };
             let mut answer = Response::new(());
             for (name, value) in *said {
                 answer.metadata_mut().insert(*name, value.parse().expect("plain text"));

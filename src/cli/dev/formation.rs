@@ -44,7 +44,7 @@ pub(super) async fn form(places: &[NodeLayout], key: &str, folder: &Path) -> Res
     }
     let to_join = match plan(&said).map_err(|problem| start_over(&problem, folder))? {
         FormationPlan::Found => {
-            found(&places[0], key).await?;
+            init_cluster(&places[0], key).await?;
             (1..places.len()).collect()
         }
         FormationPlan::Complete(missing) => missing,
@@ -94,7 +94,7 @@ fn plan(said: &[StatusResponse]) -> Result<FormationPlan, String> {
 
 /// Forms a cluster of this node. On a busy machine, the call may fail before the node has elected itself; the node goes on
 /// with that.
-async fn found(place: &NodeLayout, key: &str) -> Result<(), Failure> {
+async fn init_cluster(place: &NodeLayout, key: &str) -> Result<(), Failure> {
     let node = connect(place, key, CALL_TIMEOUT)?;
     let lineage = match node.write(async |node| node.cluster().init(InitRequest {}).await).await {
         Ok(formed) => formed.lineage,
@@ -174,12 +174,12 @@ fn start_over(problem: &str, folder: &Path) -> Failure {
 }
 
 /// Asks repeatedly until there is an answer; `None` if the time limit passes first.
-async fn poll<T, F, Answer>(patience: Duration, ask: F) -> Result<Option<T>, Failure>
+async fn poll<T, F, Answer>(timeout: Duration, ask: F) -> Result<Option<T>, Failure>
 where
     F: Fn() -> Answer,
     Answer: Future<Output = Result<Option<T>, Failure>>,
 {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     loop {
         if let Some(answer) = ask().await? {
             return Ok(Some(answer));

@@ -2,6 +2,7 @@
 //!
 //! `dev.json` marks the folder as created by `quorate dev`, and records its ports. Members know each other by address,
 //! so the ports cannot change later.
+//! Before any node starts, all ports are checked.
 
 use std::fs::{File, TryLockError};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

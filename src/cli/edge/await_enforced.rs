@@ -40,7 +40,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
     } else if found.enforced {
         print_line(enforced(&found))?;
     }
-    judge(&found, &args.zookie)
+    exit_status(&found, &args.zookie)
 }
 
 /// The message after every point has applied the write.
@@ -82,7 +82,7 @@ impl AwaitArgs {
             // Print this first: a user who interrupts the remaining wait needs the zookie.
             print_line(text)?;
         }
-        let said = connection.said().as_ref().and_then(found);
+        let said = connection.write_answer_metadata().as_ref().and_then(found);
         let found = match said {
             None if self.await_enforced => Some(wait(connection, zookie, DEFAULT_TIMEOUT).await?),
             said => said,
@@ -97,7 +97,7 @@ impl AwaitArgs {
         } else if let Some(found) = found.as_ref().filter(|found| found.enforced) {
             print_line(enforced(found))?;
         }
-        found.map_or(Ok(Exit::Done), |found| judge(&found, zookie))
+        found.map_or(Ok(Exit::Done), |found| exit_status(&found, zookie))
     }
 }
 
@@ -124,7 +124,7 @@ async fn wait(connection: &ConnectionArgs, zookie: &str, timeout: Duration) -> R
     Ok(waited.await?)
 }
 
-fn judge(found: &WaitEnforcedResponse, zookie: &str) -> Result<Exit, Failure> {
+fn exit_status(found: &WaitEnforcedResponse, zookie: &str) -> Result<Exit, Failure> {
     if found.enforced {
         return Ok(Exit::Done);
     }

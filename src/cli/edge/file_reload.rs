@@ -136,7 +136,7 @@ impl ReloadedFiles {
                 _ = ticks.tick() => {}
                 () = hung_up => audit.into_iter().for_each(AuditLog::reopen),
             }
-            self.look();
+            self.reload();
             self.save_key_uses();
         }
     }
@@ -153,7 +153,7 @@ impl ReloadedFiles {
     }
 
     /// Logs what the rules ask for, if the edge is not meant to answer that.
-    pub(super) fn name_others(&self) {
+    pub(super) fn log_unanswered_questions(&self) {
         let others = self.others();
         if !others.is_empty() {
             let asked = others.join(", ");
@@ -173,8 +173,8 @@ impl ReloadedFiles {
         asked.filter(is_other).map(|(definition, permission)| format!("{definition}#{permission}")).collect()
     }
 
-    fn look(&self) {
-        fn say(what: &str, looked: Result<bool, impl Display>) {
+    fn reload(&self) {
+        fn log_reload(what: &str, looked: Result<bool, impl Display>) {
             match looked {
                 Ok(true) => tracing::info!("new {what}"),
                 Ok(false) => {}
@@ -184,13 +184,13 @@ impl ReloadedFiles {
         if let Some(rules) = &self.rules {
             let looked = rules.reload();
             let is_new = matches!(looked, Ok(true));
-            say("rules", looked);
+            log_reload("rules", looked);
             if is_new {
-                self.name_others();
+                self.log_unanswered_questions();
             }
         }
-        self.keys.iter().for_each(|keys| say("keys", keys.ring.reload()));
-        self.certificate.iter().for_each(|certificate| say("certificates", certificate.reload()));
+        self.keys.iter().for_each(|keys| log_reload("keys", keys.ring.reload()));
+        self.certificate.iter().for_each(|certificate| log_reload("certificates", certificate.reload()));
     }
 }
 

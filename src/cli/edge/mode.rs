@@ -64,11 +64,11 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ModeArgs) -> Result<E
     let mode = TypeMode { resource_type, mode, share };
     let mut document = to_json(&mode);
     document["zookie"] = json!(zookie);
-    args.awaits.done(connection, &zookie, document, format!("{}\nzookie: {zookie}", told(&mode))).await
+    args.awaits.done(connection, &zookie, document, format!("{}\nzookie: {zookie}", to_text(&mode))).await
 }
 
 /// Formats a mode for people: `document: enforce for 10%, shadow for the others`.
-pub(super) fn told(mode: &TypeMode) -> String {
+pub(super) fn to_text(mode: &TypeMode) -> String {
     let (name, others) = names(mode);
     let share = RolloutShare::new(mode.share).unwrap_or(RolloutShare::WHOLE);
     if share == RolloutShare::WHOLE || name == others {
@@ -110,11 +110,12 @@ mod tests {
 
     #[test]
     fn a_mode_says_what_holds_for_the_others() {
-        let told =
-            |mode: PointMode, share| told(&TypeMode { resource_type: "document".to_owned(), mode: mode.into(), share });
-        assert_eq!(told(PointMode::Enforce, 1000), "document: enforce for 10%, shadow for the others");
-        assert_eq!(told(PointMode::Shadow, 10_000), "document: shadow");
-        assert_eq!(told(PointMode::Off, 1000), "document: off");
-        assert_eq!(told(PointMode::Unspecified, 10_000), "document: enforce");
+        let text = |mode: PointMode, share| {
+            to_text(&TypeMode { resource_type: "document".to_owned(), mode: mode.into(), share })
+        };
+        assert_eq!(text(PointMode::Enforce, 1000), "document: enforce for 10%, shadow for the others");
+        assert_eq!(text(PointMode::Shadow, 10_000), "document: shadow");
+        assert_eq!(text(PointMode::Off, 1000), "document: off");
+        assert_eq!(text(PointMode::Unspecified, 10_000), "document: enforce");
     }
 }

@@ -291,9 +291,9 @@ impl EdgeSettings {
         })
     }
 
-    /// Creates the settings of an edge that reaches the cluster by `ways`.
-    fn settings(self, questions: Vec<Question>, ways: ClusterEndpoints) -> Result<Settings, Failure> {
-        let defaults = Settings::new(self.name(), questions, ways);
+    /// Creates the settings of an edge that reaches the cluster by `endpoints`.
+    fn settings(self, questions: Vec<Question>, endpoints: ClusterEndpoints) -> Result<Settings, Failure> {
+        let defaults = Settings::new(self.name(), questions, endpoints);
         let time = |flag: &str, text: Option<&str>| {
             let time = text.map(parse_timeout).transpose();
             time.map_err(|problem| Failure::usage(format!("--{flag}: {problem}")))
@@ -364,17 +364,17 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let advertised = advertised.map_err(|form| Failure::usage(format!("--advertise: {form}")))?;
     let started = telemetry::start_logging(own.log.as_deref().unwrap_or(LOG), telemetry::LineFormat::Text, None);
     started.map_err(|error| Failure::new(error.to_string()))?;
-    files.name_others();
+    files.log_unanswered_questions();
     let listen = own.listen.unwrap_or(LISTEN);
     let listening = EdgeListener::open(listen, files.certificate.clone(), own.plaintext).await;
     let listening = listening.map_err(|error| Failure::new(format!("cannot listen on {listen}: {error}")))?;
     let listening = advertised.into_iter().fold(listening, EdgeListener::advertise);
     let address = listening.address().map_err(|error| Failure::new(error.to_string()))?;
 
-    let (nodes, authorization) = connection.ways()?;
-    let ways = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
+    let (nodes, authorization) = connection.endpoints()?;
+    let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
     let audit = own.audit_log()?;
-    let settings = Settings { audit: audit.clone(), ..own.settings(questions, ways)? };
+    let settings = Settings { audit: audit.clone(), ..own.settings(questions, endpoints)? };
     let edge = Edge::connect(settings).map_err(|error| Failure::new(error.message))?;
     let stop = CancellationToken::new();
     stop_on_signals(&stop)?;
@@ -399,7 +399,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
             () = told.cancelled() => {}
         }
     });
-    tokio::spawn(name_refusals(edge.clone(), stop.clone()));
+    tokio::spawn(report_refusals(edge.clone(), stop.clone()));
     let mut serving = quorate_edge::serve(&edge, listening, &front);
     tokio::select! {
         () = &mut serving => {}
@@ -417,7 +417,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
 }
 
 /// Tells the user why the cluster refuses the edge. The log of a node has the reason too, but users rarely look there.
-async fn name_refusals(edge: Edge, stop: CancellationToken) {
+async fn report_refusals(edge: Edge, stop: CancellationToken) {
     let mut known = None;
     loop {
         let refused = tokio::select! {

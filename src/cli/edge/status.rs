@@ -54,7 +54,7 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         output.table(&rows)?;
     }
     if !connection.json {
-        list.modes.iter().try_for_each(|mode| output.line(format_args!("mode of {}", mode::told(mode))))?;
+        list.modes.iter().try_for_each(|mode| output.line(format_args!("mode of {}", mode::to_text(mode))))?;
     }
     output.flush()?;
     Ok(Exit::Done)

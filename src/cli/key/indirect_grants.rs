@@ -23,7 +23,7 @@ pub(super) struct Dependencies(BTreeMap<TypeName, Vec<(RelationName, BTreeSet<St
 type StoredRelation = (TypeName, RelationName);
 
 impl Dependencies {
-    pub(super) fn of(schema: &Schema) -> Self {
+    pub(super) fn from_schema(schema: &Schema) -> Self {
         let of_member = |definition: &TypeName, member: &RelationName| {
             let question = Question { definition: definition.clone(), member: Some(member.clone()) };
             (member.clone(), stored_for(schema, &[question]).expect("the schema has what it lists"))
@@ -78,7 +78,7 @@ mod tests {
                 relation blocked: blocklist#entry
                 relation payee: user
                 permission approve = account->owner - blocked }";
-        let dependencies = Dependencies::of(&spicedb::parse(schema).expect("valid"));
+        let dependencies = Dependencies::from_schema(&spicedb::parse(schema).expect("valid"));
         let shown = |written: &[&str]| -> Vec<String> {
             let written: Vec<_> = written.iter().map(|name| TypeName::new(name).expect("valid")).collect();
             let grants = dependencies.indirect_grants(&written);

@@ -187,7 +187,7 @@ async fn read_schema(connection: &ConnectionArgs, store: Option<StoreRef>) -> Re
     let text = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?.schema_text;
     let language = Language::ALL.into_iter().find(|it| it.name() == store.language).unwrap_or(Language::Spicedb);
     let schema = schema::read(language, &text).map_err(|error| Failure::new(error.to_string()))?;
-    Ok((store.name, Dependencies::of(&schema)))
+    Ok((store.name, Dependencies::from_schema(&schema)))
 }
 
 /// Adds to the JSON of a key what is known from the cluster.

@@ -43,7 +43,7 @@ impl<T: Clone + PartialEq> Scoped<T> {
     }
 
     /// The values of all `flags` that apply to `scope`; `None` if no flag does.
-    fn of(flags: &[Self], scope: Scope) -> Option<Vec<T>> {
+    fn for_scope(flags: &[Self], scope: Scope) -> Option<Vec<T>> {
         let mut all = Vec::new();
         for value in flags.iter().filter(|flag| flag.scope.is_none_or(|own| own == scope)).flat_map(|it| &it.values) {
             if !all.contains(value) {
@@ -69,15 +69,15 @@ impl OnlyArgs {
         }
         let mut only = BTreeMap::new();
         for &scope in scopes {
-            let mut calls = Scoped::of(&self.only_call, scope);
+            let mut calls = Scoped::for_scope(&self.only_call, scope);
             calls.iter_mut().for_each(|calls| calls.retain(|call| is_served(&served, scope, call)));
             if calls.as_ref().is_some_and(Vec::is_empty) {
                 return Err(Failure::usage(format!(
                     "--only-call leaves the scope {scope} no call; name one, or limit only another scope with SCOPE=CALLS"
                 )));
             }
-            let types = Scoped::of(&self.only_type, scope);
-            let stores = Scoped::of(&self.only_store, scope);
+            let types = Scoped::for_scope(&self.only_type, scope);
+            let stores = Scoped::for_scope(&self.only_store, scope);
             let limits = ScopeLimits { types, stores, calls };
             if limits != ScopeLimits::default() {
                 only.insert(scope, limits);
@@ -88,19 +88,19 @@ impl OnlyArgs {
 }
 
 /// The calls that `scope` allows.
-fn of_scope(served: &[ServedCall], scope: Scope) -> impl Iterator<Item = &ServedCall> {
+fn calls_in_scope(served: &[ServedCall], scope: Scope) -> impl Iterator<Item = &ServedCall> {
     served.iter().filter(move |call| call.scope == scope || (scope == Scope::Audit && call.takes_past))
 }
 
 fn is_served(served: &[ServedCall], scope: Scope, name: &str) -> bool {
-    of_scope(served, scope).any(|call| KeyBinding::names_call(name, call.full_name))
+    calls_in_scope(served, scope).any(|call| KeyBinding::names_call(name, call.full_name))
 }
 
 fn require_served(served: &[ServedCall], scopes: &[Scope], name: &str) -> Result<(), Failure> {
     if scopes.iter().any(|scope| is_served(served, *scope, name)) {
         return Ok(());
     }
-    let mut names: Vec<&str> = scopes.iter().flat_map(|scope| of_scope(served, *scope)).map(short_name).collect();
+    let mut names: Vec<&str> = scopes.iter().flat_map(|scope| calls_in_scope(served, *scope)).map(short_name).collect();
     names.sort_unstable();
     names.dedup();
     let scopes: Vec<String> = scopes.iter().map(Scope::to_string).collect();
@@ -121,7 +121,8 @@ pub(super) fn warnings(KeyEntry { name, scopes, only, .. }: &KeyEntry) -> Vec<St
     }
     for (&scope, ScopeLimits { types, calls, .. }) in only {
         for call in calls.iter().flatten() {
-            let mut meant = of_scope(&served, scope).filter(|it| KeyBinding::names_call(call, it.full_name)).peekable();
+            let mut meant =
+                calls_in_scope(&served, scope).filter(|it| KeyBinding::names_call(call, it.full_name)).peekable();
             if meant.peek().is_none() {
                 warnings.push(format!("{name}: {call} is no call of the scope {scope}"));
             } else if types.is_some() && !meant.any(|it| it.admits_types) {
@@ -129,7 +130,7 @@ pub(super) fn warnings(KeyEntry { name, scopes, only, .. }: &KeyEntry) -> Vec<St
             }
         }
         if types.is_some() && calls.is_none() && [Scope::Schema, Scope::Admin].contains(&scope) {
-            let left: Vec<&str> = of_scope(&served, scope).filter(|it| it.admits_types).map(short_name).collect();
+            let left: Vec<&str> = calls_in_scope(&served, scope).filter(|it| it.admits_types).map(short_name).collect();
             warnings.push(format!("{name}: limited to types, the scope {scope} allows only {}", left.join(", ")));
         }
     }

@@ -23,7 +23,7 @@ impl Backoff {
     }
 
     /// Resets the time limit after a success.
-    pub(super) fn worked(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.failing_since = None;
         self.pause = FIRST_PAUSE;
     }
@@ -53,12 +53,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_passes_is_waited_for_and_what_does_not_is_not() {
-        let mut patience = Backoff::new(Duration::from_secs(60));
-        patience.wait(error(Status::unavailable("away"))).await.expect("it may come back");
-        patience.wait(error(Status::resource_exhausted("busy"))).await.expect("it may be free again");
-        patience.wait(error(Status::out_of_range("gone"))).await.expect_err("gone for good");
-        assert_eq!(patience.retries, 2);
-        let mut impatient = Backoff::new(Duration::ZERO);
-        impatient.wait(error(Status::unavailable("away"))).await.expect_err("no time is left");
+        let mut backoff = Backoff::new(Duration::from_secs(60));
+        backoff.wait(error(Status::unavailable("away"))).await.expect("it may come back");
+        backoff.wait(error(Status::resource_exhausted("busy"))).await.expect("it may be free again");
+        backoff.wait(error(Status::out_of_range("gone"))).await.expect_err("gone for good");
+        assert_eq!(backoff.retries, 2);
+        let mut expired = Backoff::new(Duration::ZERO);
+        expired.wait(error(Status::unavailable("away"))).await.expect_err("no time is left");
     }
 }

@@ -27,7 +27,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(super) struct Destination {
     cluster: Arc<Connection>,
     reader: Source,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 /// The object types of a schema.
@@ -43,10 +43,10 @@ fn not_usable(problem: &str) -> Failure {
 }
 
 impl Destination {
-    pub(super) fn open(connection: &ConnectionArgs, patience: Duration) -> Result<Self, Failure> {
+    pub(super) fn open(connection: &ConnectionArgs, retry_timeout: Duration) -> Result<Self, Failure> {
         let cluster = Arc::new(connection.open(CALL_TIMEOUT)?);
-        let reader = Source::of(Arc::clone(&cluster), Arc::new(connection.open(STREAM_TIMEOUT)?));
-        Ok(Self { cluster, reader, patience })
+        let reader = Source::from_connections(Arc::clone(&cluster), Arc::new(connection.open(STREAM_TIMEOUT)?));
+        Ok(Self { cluster, reader, retry_timeout })
     }
 
     /// The same cluster as a source, for reading.
@@ -59,7 +59,7 @@ impl Destination {
     pub(super) async fn plan(&self, schema: &str) -> Result<PlanSchemaResponse, Failure> {
         // Check the schema here first: this needs no cluster.
         spicedb::parse(schema).map_err(|error| not_usable(&error.to_string()))?;
-        let mut patience = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
         let plan = loop {
             let call = self.cluster.read(async |node| {
                 node.schema_plans().plan_schema(PlanSchemaRequest { schema: schema.to_owned() }).await
@@ -69,7 +69,7 @@ impl Destination {
                 Err(error) if error.reason().is_some_and(|reason| reason.starts_with("SCHEMA_")) => {
                     return Err(not_usable(error.message()));
                 }
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         };
         let Some(obstacle) = plan.obstacles.first() else { return Ok(plan) };
@@ -88,14 +88,14 @@ impl Destination {
     /// Writes `schema`, which must have been planned before.
     pub(super) async fn write_schema(&self, schema: &str) -> Result<(), Failure> {
         let key = WriteKey::random();
-        let mut patience = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
         loop {
             let call = self.cluster.write_once(&key, async |node| {
                 node.schema().write_schema(WriteSchemaRequest { schema: schema.to_owned() }).await
             });
             match call.await {
                 Ok(_) => return Ok(()),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         }
     }
@@ -108,17 +108,17 @@ impl Destination {
         request: &WriteRelationshipsRequest,
         retries: &mut u64,
     ) -> Result<String, CallError> {
-        let mut patience = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
         loop {
             let call = self
                 .cluster
                 .write_once(key, async |node| node.permissions().write_relationships(request.clone()).await);
             match call.await {
                 Ok(answer) => {
-                    *retries += patience.retries;
+                    *retries += backoff.retries;
                     return Ok(answer.written_at.unwrap_or_default().token);
                 }
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         }
     }
@@ -162,14 +162,14 @@ impl Destination {
 
     async fn delete(&self, request: &DeleteRelationshipsRequest) -> Result<(i32, u64), Failure> {
         let key = WriteKey::random();
-        let mut patience = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
         loop {
             let call = self
                 .cluster
                 .write_once(&key, async |node| node.permissions().delete_relationships(request.clone()).await);
             match call.await {
                 Ok(answer) => return Ok((answer.deletion_progress, answer.relationships_deleted_count)),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         }
     }

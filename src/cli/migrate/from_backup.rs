@@ -72,7 +72,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
     let mut interrupt = Interrupt::listen()?;
     tokio::select! {
         biased;
-        () = interrupt.asked() => return Err(interrupt.before_the_first()),
+        () = interrupt.asked() => return Err(interrupt.stopped_in_preparation()),
         ready = make_ready(&destination, reader.schema(), &args) => ready?,
     }
     if let Some(token) = reader.token() {
@@ -92,7 +92,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
             () = interrupt.asked() => {
                 bar.finish_and_clear();
                 let stopped = format!("stopped after {} relationships were written", done - args.skip.min(done));
-                return Err(go_on(Failure::with_exit(interrupt.exit(), stopped), done));
+                return Err(with_resume_hint(Failure::with_exit(interrupt.exit(), stopped), done));
             }
             Some(written) = on_their_way.next() => match written {
                 Ok((batch, token, repeated)) => {
@@ -103,7 +103,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
                 }
                 Err(failure) => {
                     bar.finish_and_clear();
-                    return Err(go_on(failure, done));
+                    return Err(with_resume_hint(failure, done));
                 }
             },
             batch = batches.recv(), if ended.is_none() && on_their_way.len() < IN_FLIGHT => match batch {
@@ -115,7 +115,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
     }
     bar.finish_and_clear();
     if let Some(Err(error)) = ended {
-        return Err(go_on(Failure::usage(format!("{}: {error}", args.file.display())), done));
+        return Err(with_resume_hint(Failure::usage(format!("{}: {error}", args.file.display())), done));
     }
     report(connection.json, done - args.skip.min(done), retries, &zookie, started.elapsed())
 }
@@ -131,7 +131,7 @@ fn report(as_json: bool, count: u64, retries: u64, zookie: &str, took: Duration)
     Ok(Exit::Done)
 }
 
-fn go_on(failure: Failure, done: u64) -> Failure {
+fn with_resume_hint(failure: Failure, done: u64) -> Failure {
     match done {
         0 => failure,
         _ => failure.hint(format!(

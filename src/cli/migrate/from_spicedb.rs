@@ -68,15 +68,17 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
     };
     let mut saved = tokio::select! {
         biased;
-        () = interrupt.asked() => return Err(interrupt.before_the_first()),
+        () = interrupt.asked() => return Err(interrupt.stopped_in_preparation()),
         saved = prepared => saved?,
     };
     file.save(&saved)?;
     let mut copied = None;
     if saved.through.is_none() {
         let types = types_of(&saved.schema)?;
-        let kept = (&mut saved, &mut file);
-        copied = Some(initial_copy::copy(&source, &destination, &types, args.patience, kept, &mut interrupt).await?);
+        copied = Some(
+            initial_copy::copy(&source, &destination, &types, args.patience, &mut saved, &mut file, &mut interrupt)
+                .await?,
+        );
         note(format_args!("copied {} relationships; following the changes since", saved.copied));
     }
     let schema = saved.schema.clone();
@@ -87,7 +89,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
         file: &mut file,
         interrupt: &mut interrupt,
         schema_changes: args.schema_changes,
-        patience: args.patience,
+        retry_timeout: args.patience,
         until: if args.follow { StopCondition::Interrupted } else { StopCondition::CaughtUp },
     };
     let followed = follow.run(&schema).await?;
@@ -99,14 +101,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
 }
 
 async fn newest(source: &Source, args: &FromSpicedbArgs) -> Result<Head, Failure> {
-    let mut patience = Backoff::new(args.patience);
+    let mut backoff = Backoff::new(args.patience);
     loop {
         match source.head().await {
             Ok(Some(head)) => return Ok(head),
             Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.source.from))),
             // Before the migration starts, an unreachable source is more likely a wrong address than a restart.
-            Err(error) if error.met_nobody() => return Err(problem(&args.source.from, error)),
-            Err(error) => patience.wait(error).await.map_err(|error| problem(&args.source.from, error))?,
+            Err(error) if error.reached_no_server() => return Err(problem(&args.source.from, error)),
+            Err(error) => backoff.wait(error).await.map_err(|error| problem(&args.source.from, error))?,
         }
     }
 }

@@ -38,13 +38,14 @@ pub(super) async fn copy(
     source: &Source,
     destination: &Destination,
     types: &[String],
-    patience: Duration,
-    (saved, file): (&mut MigrationProgress, &mut StateFile),
+    retry_timeout: Duration,
+    saved: &mut MigrationProgress,
+    file: &mut StateFile,
     interrupt: &mut Interrupt,
 ) -> Result<CopyResult, Failure> {
     let started = Instant::now();
     let mut copied = CopyResult::default();
-    let mut pages = ahead(source.export(&saved.start, types, saved.place.clone()), patience);
+    let mut pages = prefetch(source.export(&saved.start, types, saved.place.clone()), retry_timeout);
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
     let bar = progress(None);
@@ -68,8 +69,10 @@ pub(super) async fn copy(
                     }
                 };
                 let count = relationships.len() as u64;
-                (saved.place, saved.copied) = (Some(place), saved.copied + count);
-                (copied.relationships, copied.retries) = (copied.relationships + count, copied.retries + retries);
+                saved.place = Some(place);
+                saved.copied += count;
+                copied.relationships += count;
+                copied.retries += retries;
                 file.note(saved)?;
                 let rate = copied.relationships as f64 / started.elapsed().as_secs_f64().max(0.001);
                 bar.set_message(format!("{} relationships copied, {rate:.0}/s", saved.copied));
@@ -97,25 +100,25 @@ pub(super) async fn copy(
 async fn write(destination: &Destination, start: String, page: Page) -> Result<(Page, u64), Failure> {
     let mut retries = 0;
     for request in touches(page.relationships.clone()) {
-        let key = WriteKey::of(&[b"copy", start.as_bytes(), &prost::Message::encode_to_vec(&request)]);
+        let key = WriteKey::from_parts(&[b"copy", start.as_bytes(), &prost::Message::encode_to_vec(&request)]);
         destination.write(&key, &request, &mut retries).await?;
     }
     Ok((page, retries))
 }
 
 /// Reads in a separate task, and continues at the same position after the source was temporarily unavailable.
-pub(super) fn ahead(mut pages: Pages, patience: Duration) -> mpsc::Receiver<Result<Page, CallError>> {
+pub(super) fn prefetch(mut pages: Pages, retry_timeout: Duration) -> mpsc::Receiver<Result<Page, CallError>> {
     let (sender, receiver) = mpsc::channel(PAGES_AHEAD);
     tokio::spawn(async move {
-        let mut patience = Backoff::new(patience);
+        let mut backoff = Backoff::new(retry_timeout);
         loop {
             let page = match pages.next().await {
                 Ok(None) => return,
                 Ok(Some(page)) => {
-                    patience.worked();
+                    backoff.reset();
                     Ok(page)
                 }
-                Err(error) => match patience.wait(error).await {
+                Err(error) => match backoff.wait(error).await {
                     Ok(()) => continue,
                     Err(error) => Err(error),
                 },

@@ -51,7 +51,7 @@ enum MigrateCommand {
 
 impl MigrateArgs {
     /// What an interrupted command leaves behind, and how to continue; `None` for commands that report it themselves.
-    pub(super) fn what_is_left(&self) -> Option<&'static str> {
+    pub(super) fn interruption_hint(&self) -> Option<&'static str> {
         match self.command {
             MigrateCommand::Verify(_) => Some("neither side was changed; repeat the command to start again"),
             MigrateCommand::FromSpicedb(_)

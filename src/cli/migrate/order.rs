@@ -24,7 +24,7 @@ enum TokenPosition {
 }
 
 impl TokenPosition {
-    fn of(token: &str) -> Option<Self> {
+    fn from_token(token: &str) -> Option<Self> {
         if let Ok(zookie) = Zookie::decode(token) {
             return Some(Self::Index(zookie.lineage, zookie.revision.index()));
         }
@@ -44,7 +44,7 @@ pub(super) fn covers(seen: &str, head: &str) -> Option<bool> {
     if seen == head {
         return Some(true);
     }
-    match (TokenPosition::of(seen)?, TokenPosition::of(head)?) {
+    match (TokenPosition::from_token(seen)?, TokenPosition::from_token(head)?) {
         (TokenPosition::Index(of, seen), TokenPosition::Index(other, head)) if of == other => Some(seen >= head),
         (TokenPosition::Number(seen, after), TokenPosition::Number(head, then)) => Some((seen, after) >= (head, then)),
         (TokenPosition::Text(seen), TokenPosition::Text(head)) if seen == head => Some(true),
@@ -62,7 +62,7 @@ pub(super) fn are_of_one_store(one: &str, other: &str) -> bool {
 
 /// How far `seen` is behind `head` by the clock of the source; `None` if its tokens contain no time.
 pub(super) fn lag(seen: &str, head: &str) -> Option<Duration> {
-    match (TokenPosition::of(seen)?, TokenPosition::of(head)?) {
+    match (TokenPosition::from_token(seen)?, TokenPosition::from_token(head)?) {
         (TokenPosition::Number(seen, _), TokenPosition::Number(head, _)) if seen.min(head) >= NANOSECONDS_FROM => {
             Some(Duration::from_nanos(u64::try_from(head.saturating_sub(seen)).unwrap_or(u64::MAX)))
         }
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_real_token_is_read() {
         let token = "Gh8KEzE3OTUzNDc3MjE2NTcxMjgwOTQSCDlmZjNjMjdk";
-        assert_eq!(TokenPosition::of(token), Some(TokenPosition::Number(1_795_347_721_657_128_094, 0)));
+        assert_eq!(TokenPosition::from_token(token), Some(TokenPosition::Number(1_795_347_721_657_128_094, 0)));
         let later = zed("1795347723657128094.5");
         assert_eq!(lag(token, &later), Some(Duration::from_secs(2)));
         assert_eq!(lag(&later, token), Some(Duration::ZERO));

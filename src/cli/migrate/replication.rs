@@ -83,7 +83,7 @@ pub(super) struct SourceReplication<'a> {
     pub(super) file: &'a mut StateFile,
     pub(super) interrupt: &'a mut Interrupt,
     pub(super) schema_changes: SchemaChanges,
-    pub(super) patience: Duration,
+    pub(super) retry_timeout: Duration,
     pub(super) until: StopCondition,
 }
 
@@ -106,8 +106,8 @@ impl SourceReplication<'_> {
     ) -> Result<(), Failure> {
         let probed = types_of(schema)?.into_iter().next().unwrap_or_default();
         let mut tail = ChangeStream::start(self.source, self.through(), &probed);
-        let mut patience = Backoff::new(self.patience);
-        let mut heads = ChangeStream::heads(self.source, self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut heads = ChangeStream::heads(self.source, self.retry_timeout);
         let mut head: Option<Head> = None;
         let mut heard = Instant::now();
         let mut look = tokio::time::interval(LAG_CHECK_INTERVAL);
@@ -118,7 +118,7 @@ impl SourceReplication<'_> {
                 () = self.interrupt.asked() => return Ok(()),
                 message = tail.next() => match message {
                     Ok(message) => {
-                        patience.worked();
+                        backoff.reset();
                         heard = Instant::now();
                         match self.take_over(message, followed).await {
                             Ok(()) => {}
@@ -128,7 +128,7 @@ impl SourceReplication<'_> {
                         }
                     }
                     Err(error) => {
-                        patience.wait(error).await.map_err(|error| problem(&self.saved.source, error))?;
+                        backoff.wait(error).await.map_err(|error| problem(&self.saved.source, error))?;
                         followed.retries += 1;
                         tail = ChangeStream::start(self.source, self.through(), &probed);
                         heard = Instant::now();
@@ -182,7 +182,7 @@ impl SourceReplication<'_> {
             request.optional_transaction_metadata.clone_from(&message.optional_transaction_metadata);
         }
         for request in &writes {
-            let key = WriteKey::of(&[b"follow", token.as_bytes(), &request.encode_to_vec()]);
+            let key = WriteKey::from_parts(&[b"follow", token.as_bytes(), &request.encode_to_vec()]);
             let write = self.destination.write(&key, request, &mut followed.retries);
             followed.zookie = tokio::select! {
                 biased;
@@ -275,7 +275,7 @@ impl ChangeStream {
         let object_type = object_type.to_owned();
         tokio::spawn(async move {
             let told = async {
-                if let Err(error) = tell(&source, &token, &object_type, &sender).await {
+                if let Err(error) = forward_changes(&source, &token, &object_type, &sender).await {
                     let _ = sender.send(Err(error)).await; // Nobody listens any more.
                 }
             };
@@ -291,20 +291,20 @@ impl ChangeStream {
     }
 
     /// Regularly sends the newest state of the source. Ends with an error if the source fails for longer than
-    /// `patience`.
-    pub(super) fn heads(source: &Source, patience: Duration) -> mpsc::Receiver<Result<Head, CallError>> {
+    /// `retry_timeout`.
+    pub(super) fn heads(source: &Source, retry_timeout: Duration) -> mpsc::Receiver<Result<Head, CallError>> {
         let (sender, receiver) = mpsc::channel(1);
         let source = source.clone();
         tokio::spawn(async move {
-            let mut patience = Backoff::new(patience);
+            let mut backoff = Backoff::new(retry_timeout);
             loop {
                 let head = match source.head().await {
                     Ok(Some(head)) => {
-                        patience.worked();
+                        backoff.reset();
                         Ok(head)
                     }
                     Ok(None) => Err(CallError::in_stream(Status::not_found("the source no longer has a schema"))),
-                    Err(error) => match patience.wait(error).await {
+                    Err(error) => match backoff.wait(error).await {
                         Ok(()) => continue,
                         Err(error) => Err(error),
                     },
@@ -320,7 +320,7 @@ impl ChangeStream {
     }
 }
 
-async fn tell(
+async fn forward_changes(
     source: &Source,
     token: &str,
     object_type: &str,

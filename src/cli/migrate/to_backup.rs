@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
-use super::initial_copy::ahead;
+use super::initial_copy::prefetch;
 use super::source::{Head, Pages, Source};
 use super::zed_backup::BackupWriter;
 use crate::cli::connection::ConnectionArgs;
@@ -80,19 +80,19 @@ fn problem(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 /// Returns the newest schema, and the relationships of a state with this schema.
-async fn begin(cluster: &Source, patience: Duration) -> Result<(Head, Pages), Failure> {
+async fn begin(cluster: &Source, retry_timeout: Duration) -> Result<(Head, Pages), Failure> {
     let newest = async || {
         let head = cluster.head().await?;
         head.ok_or_else(|| Failure::new("there is nothing to back up: the cluster has no schema"))
     };
-    let mut patience = Backoff::new(patience);
+    let mut backoff = Backoff::new(retry_timeout);
     let mut head = newest().await?;
     for _ in 0..ATTEMPTS {
         let mut pages = cluster.export(&head.token, &types_of(&head.schema)?, None).or_later();
         let token = loop {
             match pages.begin().await {
                 Ok(token) => break token.to_owned(),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         };
         if token == head.token {
@@ -117,7 +117,7 @@ async fn write(connection: &ConnectionArgs, args: &ToBackupArgs, part: &Path) ->
     let file = file_permissions::create(part).map_err(|error| problem(part, &error))?;
     let failed = |error: apache_avro::Error| problem(part, &error);
     let mut backup = BackupWriter::new(BufWriter::new(file), &schema, &head.token).map_err(failed)?;
-    let mut pages = ahead(pages, args.patience);
+    let mut pages = prefetch(pages, args.patience);
     let bar = progress(None);
     let mut count = 0u64;
     while let Some(page) = pages.recv().await {

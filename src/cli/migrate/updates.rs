@@ -40,7 +40,8 @@ fn upsert(mut update: RelationshipUpdate) -> RelationshipUpdate {
         && let Some(relationship) = &mut update.relationship
     {
         // The caveat and the expiration do not identify a relationship, and the old caveat may be unknown now.
-        (relationship.optional_caveat, relationship.optional_expires_at) = (None, None);
+        relationship.optional_caveat = None;
+        relationship.optional_expires_at = None;
     }
     update
 }

@@ -93,7 +93,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
                 .map_err(|failure| failure.at(format_args!("lines {} to {}", batch.first_line, batch.last_line)))?;
             Ok::<_, Failure>(Some((batch, answer)))
         };
-        let Some(next) = interrupt.unless_asked(next).await else {
+        let Some(next) = interrupt.unless_interrupted(next).await else {
             bar.finish_and_clear();
             output.flush()?;
             let stopped = match last_line {

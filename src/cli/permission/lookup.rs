@@ -111,7 +111,7 @@ async fn print_stream<T>(
     let mut left = limit.unwrap_or(u64::MAX);
     let mut count = 0u64;
     while left > 0 && !output.is_abandoned() {
-        let Some(found) = interrupt.unless_asked(stream.message()).await else {
+        let Some(found) = interrupt.unless_interrupted(stream.message()).await else {
             output.flush()?;
             let stopped = format!("stopped after {count} {what}; there may be more");
             return Err(Failure::with_exit(interrupt.exit(), stopped));

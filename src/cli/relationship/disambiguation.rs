@@ -12,7 +12,7 @@ use crate::wire::authzed::v1::subject_filter::RelationFilter;
 use crate::wire::authzed::v1::{ReadRelationshipsRequest, Relationship, RelationshipFilter, SubjectFilter};
 
 /// The relationships that `tuples` name in their store.
-pub(super) async fn meant(connection: &ConnectionArgs, tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Failure> {
+pub(super) async fn disambiguate(connection: &ConnectionArgs, tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Failure> {
     if tuples.iter().all(|tuple| with_brackets_in_id(tuple).is_none()) {
         return Ok(tuples);
     }

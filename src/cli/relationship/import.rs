@@ -13,8 +13,8 @@ use super::import_batches;
 use super::import_batches::InFlightBatches;
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
-use super::undo::WrittenRange;
 use super::write::write_request;
+use super::written_range::WrittenRange;
 use crate::cli::batch_reader::{Batches, Duplicates};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -95,13 +95,13 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     if args.dry_run {
         return super::import_check::run(connection, args.open()?).await;
     }
-    let written = &WrittenRange::of(&WriteKey::random());
-    let cluster = written.tag(&args.reason.give(connection)).open(TIMEOUT)?;
+    let written = &WrittenRange::new(&WriteKey::random());
+    let cluster = written.tag(&args.reason.add_to(connection)).open(TIMEOUT)?;
     let RelationshipFile { records, size, unit } = args.open()?;
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.
     let mut interrupt = Interrupt::listen()?;
-    let batches = Batches::of(records, usize::from(args.batch), Duplicates::Drop, args.skip);
+    let batches = Batches::new(records, usize::from(args.batch), Duplicates::Drop, args.skip);
     let in_flight = usize::from(args.in_flight);
     let cluster = &cluster;
     let values = &ValueSpeller::new(connection);
@@ -151,7 +151,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     }
     bar.finish_and_clear();
     if let Some(stop) = stop {
-        written.tell(connection, false);
+        written.print_undo_command(connection, false);
         let failure = stop.explain(&args, unit, &summary);
         return Err(if matches!(failure.exit(), Exit::Interrupted) {
             failure.exiting(interrupt.exit())
@@ -163,11 +163,11 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let took = started.elapsed();
     if connection.json {
         let mut document = summary.json(took);
-        written.put(connection, &mut document);
+        written.add_undo_command(connection, &mut document);
         print_line(document)?;
     } else {
         print_line(summary.text(took))?;
-        written.tell(connection, true);
+        written.print_undo_command(connection, true);
     }
     if summary.relationships() == 0 && summary.last_line() == args.skip {
         let file = args.file.display();

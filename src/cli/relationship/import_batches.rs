@@ -86,7 +86,8 @@ where
 
     /// Sends no further batches. Open ones are still answered.
     pub(super) fn stop(&mut self) {
-        (self.held, self.ended) = (None, true);
+        self.held = None;
+        self.ended = true;
     }
 
     /// Sends the waiting batch if there is room, and none of its relationships is in an open batch.
@@ -174,17 +175,17 @@ mod tests {
     async fn send(text: &str, batch: usize, size: usize) -> (HashMap<String, String>, usize, Vec<u64>, Option<String>) {
         let state = RefCell::new(HashMap::new());
         let busy = Cell::new(0);
-        let most = Cell::new(0);
+        let max_open = Cell::new(0);
         let started = Cell::new(0);
         let batches = futures::stream::iter(Batches::new(text.as_bytes(), batch, Duplicates::Drop, 0));
         let mut window = InFlightBatches::new(batches, size, |batch: Batch<Tuple>| {
             let state = &state;
             let busy = &busy;
-            let most = &most;
+            let max_open = &max_open;
             started.set(started.get() + 1);
             let turns = 1000 - 10 * started.get();
             busy.set(busy.get() + 1);
-            most.set(most.get().max(busy.get()));
+            max_open.set(max_open.get().max(busy.get()));
             async move {
                 for _ in 0..turns {
                     tokio::task::yield_now().await;
@@ -206,7 +207,7 @@ mod tests {
             }
         }
         drop(window);
-        (state.into_inner(), most.get(), lines, failed)
+        (state.into_inner(), max_open.get(), lines, failed)
     }
 
     #[tokio::test]
@@ -225,8 +226,8 @@ mod tests {
     #[tokio::test]
     async fn what_names_no_relationship_twice_goes_out_at_once() {
         let text: String = (0..40).map(|n| format!("vault:{n}#keeper@user:zed\n")).collect();
-        let (state, most, answered, _) = send(&text, 4, 8).await;
-        assert_eq!((state.len(), most, answered.len()), (40, 8, 10));
+        let (state, max_open, answered, _) = send(&text, 4, 8).await;
+        assert_eq!((state.len(), max_open, answered.len()), (40, 8, 10));
     }
 
     #[tokio::test]

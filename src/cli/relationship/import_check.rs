@@ -1,4 +1,4 @@
-//! `quorate relationship import --dry-run`: reads a file, judges each relationship by the store's schema, and writes nothing.
+//! `quorate relationship import --dry-run`: reads a file, validates each relationship against the store's schema, and writes nothing.
 
 use quorate_convert::to_tuple;
 use serde_json::json;
@@ -20,9 +20,9 @@ const MAX_FAULTS: usize = 100;
 
 pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> Result<Exit, Failure> {
     let (language, schema) = store_schema::read(connection).await?;
-    let judged = tokio::task::spawn_blocking(move || judge(language, &schema, file)).await;
+    let validated = tokio::task::spawn_blocking(move || validate(language, &schema, file)).await;
     let Verdict { valid, faults, expired } =
-        judged.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
+        validated.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
     expired.warn();
     if connection.json {
         print_line(json!({ "valid": valid, "faults": faults }))?;
@@ -47,7 +47,11 @@ struct Verdict {
     faults: Vec<String>,
 }
 
-fn judge(language: Language, schema: &Schema, RelationshipFile { mut records, unit, .. }: RelationshipFile) -> Verdict {
+fn validate(
+    language: Language,
+    schema: &Schema,
+    RelationshipFile { mut records, unit, .. }: RelationshipFile,
+) -> Verdict {
     let mut valid = 0;
     let mut expired = Expired::default();
     let mut faults = Vec::new();

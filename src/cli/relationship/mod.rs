@@ -1,6 +1,7 @@
 //! `quorate relationship`: writes, deletes and lists relationships.
 
 mod delete;
+mod deletion;
 mod disambiguation;
 mod expired;
 mod filter;
@@ -15,6 +16,7 @@ mod owned;
 mod read;
 mod undo;
 mod write;
+mod written_range;
 
 use clap::Subcommand;
 pub(super) use disambiguation::only;

@@ -68,14 +68,18 @@ mod tests {
         Batches::<_, Tuple>::new(text.as_bytes(), 1000, Duplicates::Drop, 0).next().expect("some").expect("good")
     }
 
-    /// Sends `batch` to a server that accepts `most` relationships at a time. Returns how many were written, and the
+    /// Sends `batch` to a server that accepts `max_accepted` relationships at a time. Returns how many were written, and the
     /// result.
-    async fn sent(batch: &Batch<Tuple>, most: usize, code: Code) -> (usize, u32, Result<WrittenBatch, RefusedBatch>) {
+    async fn sent(
+        batch: &Batch<Tuple>,
+        max_accepted: usize,
+        code: Code,
+    ) -> (usize, u32, Result<WrittenBatch, RefusedBatch>) {
         let held = RefCell::new(Vec::new());
         let calls = Cell::new(0);
         let outcome = send(batch, |items: Vec<Tuple>| {
             calls.set(calls.get() + 1);
-            let is_wrong = items.len() > most || items.iter().any(|item| item.key.relation.as_str() == "wrong");
+            let is_wrong = items.len() > max_accepted || items.iter().any(|item| item.key.relation.as_str() == "wrong");
             if !is_wrong {
                 held.borrow_mut().extend(items);
             }

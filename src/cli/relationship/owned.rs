@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::delete::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, interrupted_wait};
-use super::undo::WrittenRange;
+use super::deletion::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, interrupted_wait};
+use super::written_range::WrittenRange;
 use crate::cli::call_error::CallError;
 use crate::cli::connection::{Connection, ConnectionArgs};
 use crate::cli::consistency::fully_consistent;
@@ -38,7 +38,7 @@ struct Matches {
 }
 
 impl Matches {
-    async fn of(cluster: &Connection, filters: Vec<RelationshipFilter>) -> Result<Self, Failure> {
+    async fn find(cluster: &Connection, filters: Vec<RelationshipFilter>) -> Result<Self, Failure> {
         let listed =
             cluster.read(async |node| node.connectors().list_sources(ListSourcesRequest::default()).await).await?;
         let mut owners = BTreeMap::new();
@@ -117,7 +117,7 @@ pub(super) async fn delete_others(
         return Err(Failure::usage("add at least one filter, for example --resource-type document"));
     }
     let cluster = connection.open(TIMEOUT)?;
-    let matches = Matches::of(&cluster, filters).await?;
+    let matches = Matches::find(&cluster, filters).await?;
     if matches.deletable.is_empty() {
         let (document, text) = matches.report(0, None, true);
         return print_answer(connection.json, document, text);
@@ -138,7 +138,7 @@ pub(super) async fn delete_others(
         };
         let deleted =
             delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await;
-        let deleted = deleted.inspect_err(|_| written.tell(connection, false));
+        let deleted = deleted.inspect_err(|_| written.print_undo_command(connection, false));
         let deleted = deleted.map_err(|failure| match count {
             0 => failure,
             _ => failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted")),
@@ -150,13 +150,13 @@ pub(super) async fn delete_others(
         }
     }
     let (mut document, text) = matches.report(count, Some(&zookie), cut_short.is_none());
-    written.put(connection, &mut document);
+    written.add_undo_command(connection, &mut document);
     let waited = tokio::select! {
         // First, since it prints the result before it waits.
         biased;
         done = awaits.done(connection, &zookie, document, text) => done,
         () = interrupt.asked_again() => Err(interrupted_wait(interrupt.exit(), &zookie)),
     };
-    written.tell(connection, true);
+    written.print_undo_command(connection, true);
     conclude(waited, cut_short)
 }

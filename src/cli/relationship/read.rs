@@ -104,7 +104,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReadArgs) -> Result<E
     let mut count = 0u64;
     while left > 0 && !listing.output.is_abandoned() {
         let page = arriving(async { pages.try_next().await.map_err(CallError::in_stream) });
-        let Some(page) = interrupt.unless_asked(page).await else {
+        let Some(page) = interrupt.unless_interrupted(page).await else {
             listing.finish()?;
             let stopped = format!("stopped after {count} relationships; there are more");
             return Err(Failure::with_exit(interrupt.exit(), stopped));

@@ -1,12 +1,12 @@
-//! `quorate relationship undo`, and what deletions and imports print so that they can be taken back.
+//! `quorate relationship undo`: takes back a write, or all writes of an operation.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::delete::confirm;
+use super::deletion::confirm;
+use super::written_range::WrittenRange;
 use crate::cli::call_error::{CallError, CallKind};
 use crate::cli::connection::{Connection, ConnectionArgs};
 use crate::cli::consistency::{fully_consistent, parse_zookie};
@@ -16,8 +16,6 @@ use crate::cli::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use crate::cli::output::{Output, counted, note, print_answer, print_line};
 use crate::cli::relationship_syntax::RelationshipText;
 use crate::cli::write_record::{ReasonArgs, to_cells, to_json};
-use crate::consistency::Zookie;
-use crate::model::Revision;
 use crate::wire::authzed::v1::ReflectSchemaRequest;
 use crate::wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
 
@@ -60,8 +58,8 @@ pub(super) struct UndoArgs {
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<Exit, Failure> {
-    let written = WrittenRange::of(&WriteKey::random());
-    let cluster = written.tag(&args.reason.give(connection)).open(TIMEOUT)?;
+    let written = WrittenRange::new(&WriteKey::random());
+    let cluster = written.tag(&args.reason.add_to(connection)).open(TIMEOUT)?;
     let request = UndoRelationshipsRequest {
         zookie: match args.zookie {
             Some(zookie) => zookie,
@@ -82,15 +80,15 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     };
     let tally = undo(&cluster, request, Some(&written), print).await;
     output.flush()?;
-    let tally = tally.inspect_err(|_| written.tell(connection, false))?;
+    let tally = tally.inspect_err(|_| written.print_undo_command(connection, false))?;
     let mut document = tally.to_json(args.dry_run);
     let text = tally.to_text(args.dry_run);
     if args.dry_run {
         return print_answer(connection.json, document, text);
     }
-    written.put(connection, &mut document);
+    written.add_undo_command(connection, &mut document);
     let done = args.awaits.done(connection, &tally.zookie, document, format!("{text}\nzookie: {}", tally.zookie)).await;
-    written.tell(connection, true);
+    written.print_undo_command(connection, true);
     done
 }
 
@@ -140,7 +138,8 @@ async fn undo(
         let changed = tally.restored + tally.deleted;
         let part = part.map_err(|error| explain(error, if request.dry_run { 0 } else { changed }))?;
         if part.index > tally.last.0 {
-            (tally.writes, tally.last) = (tally.writes + 1, (part.index, part.write));
+            tally.writes += 1;
+            tally.last = (part.index, part.write);
         }
         for undone in part.relationships {
             *tally.count_of(undone.result()) += 1;
@@ -251,64 +250,4 @@ fn undone_to_json(undone: UndoneRelationship) -> Value {
         object["detail"] = json!(undone.detail);
     }
     object
-}
-
-// What a deletion, an import or an undo prints.
-
-/// The writes of one command. Other servers' tokens name no state before a write, so nothing is printed for them.
-pub(super) struct WrittenRange {
-    operation: String,
-    /// The first and the last write.
-    ends: Mutex<Option<(Zookie, Zookie)>>,
-}
-
-impl WrittenRange {
-    /// For the command that writes under `key`. If it is repeated with that key, it is the same operation.
-    pub(super) fn of(key: &WriteKey) -> Self {
-        let operation = blake3::hash(key.to_metadata().as_bytes()).to_hex()[..16].to_owned();
-        Self { operation, ends: Mutex::default() }
-    }
-
-    /// Prepares the connection, so that the cluster knows that the writes belong together.
-    pub(super) fn tag(&self, connection: &ConnectionArgs) -> ConnectionArgs {
-        connection.saying("quorate-operation", &self.operation)
-    }
-
-    /// Adds a write, in any order.
-    pub(super) fn add(&self, token: &str) {
-        let Ok(zookie) = Zookie::decode(token) else { return };
-        let mut ends = self.ends.lock();
-        let (first, last) = ends.get_or_insert((zookie, zookie));
-        (first.revision, last.revision) = (first.revision.min(zookie.revision), last.revision.max(zookie.revision));
-    }
-
-    /// The zookie of before, and the command that takes all back. After a failure, writes that were not answered may
-    /// have followed the last one.
-    fn way_back(&self, connection: &ConnectionArgs, is_complete: bool) -> Option<(String, String)> {
-        let (first, last) = (*self.ends.lock())?;
-        let before = Zookie { revision: Revision::new(first.revision.index().checked_sub(1)?), ..first }.encode();
-        let all = format!("--operation {} --since {before}", self.operation);
-        let what = match is_complete {
-            true if first == last => last.encode(),
-            true => format!("{} {all}", last.encode()),
-            false => all,
-        };
-        let store = connection.store().map(|store| format!(" --store {store}")).unwrap_or_default();
-        Some((before, format!("quorate relationship undo {what}{store}")))
-    }
-
-    /// Adds the way back to the JSON of a command that is done.
-    pub(super) fn put(&self, connection: &ConnectionArgs, document: &mut Value) {
-        if let Some((before, command)) = self.way_back(connection, true) {
-            document["zookie_before"] = json!(before);
-            document["undo"] = json!(command);
-        }
-    }
-
-    /// Tells a person the way back, on standard error: scripts read the zookie of the write from standard output.
-    pub(super) fn tell(&self, connection: &ConnectionArgs, is_complete: bool) {
-        if let Some((before, command)) = self.way_back(connection, is_complete).filter(|_| !connection.json) {
-            note(format_args!("zookie of before: {before}\nto take it back: {command}"));
-        }
-    }
 }

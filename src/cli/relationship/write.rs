@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::expired::Expired;
-use super::undo::WrittenRange;
+use super::written_range::WrittenRange;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -45,7 +45,7 @@ pub(super) struct WriteArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: WriteArgs, operation: Operation) -> Result<Exit, Failure> {
     let tuples = ValueSpeller::new(connection).spell(args.relationships).await;
-    write(&args.reason.give(connection), &tuples, &args.key.key(), args.awaits, operation).await
+    write(&args.reason.add_to(connection), &tuples, &args.key.key(), args.awaits, operation).await
 }
 
 /// Applies the operation to all `tuples`, in one transaction.
@@ -65,14 +65,14 @@ pub(super) async fn write(
         .map_err(|error| key.explain(error))?;
     let zookie = answer.written_at.unwrap_or_default().token;
     let text = format!("{}\nzookie: {zookie}", past(operation, tuples.len()));
-    let written = WrittenRange::of(key);
+    let written = WrittenRange::new(key);
     let mut document = json!({ "zookie": zookie });
     if operation == Operation::Delete {
         written.add(&zookie);
     }
-    written.put(connection, &mut document);
+    written.add_undo_command(connection, &mut document);
     let done = awaits.done(connection, &zookie, document, text).await;
-    written.tell(connection, true);
+    written.print_undo_command(connection, true);
     if done.is_ok() && operation != Operation::Delete {
         let mut expired = Expired::default();
         expired.add(tuples);

@@ -1,8 +1,10 @@
 //! `quorate schema`: reads and writes schemas, and manages their versions.
 
+mod change_line;
 mod diff;
 mod rollout;
 mod shadow;
+mod version_state;
 mod versions;
 mod write;
 mod write_plan;

@@ -3,7 +3,7 @@
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use super::versions::done;
+use super::version_state::print_version_state;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -120,14 +120,15 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RolloutArgs) -> Resul
             let request =
                 StartRolloutRequest { version: id.to_string(), by: by.into(), share: share.hundredths().into() };
             let started = cluster.write(async |node| node.schema_versions().start_rollout(request.clone()).await);
-            done(connection, awaits, id, &format!("rolled out to {share}"), &started.await?.zookie).await
+            print_version_state(connection, awaits, id, &format!("rolled out to {share}"), &started.await?.zookie).await
         }
         RolloutCommand::Step(StepArgs { share, .. }) => {
             let hundredths = share.hundredths().into();
             let stepped = cluster
                 .write(async |node| node.schema_versions().step_rollout(StepRolloutRequest { share: hundredths }).await)
                 .await?;
-            done(connection, awaits, stepped.version, &format!("rolled out to {share}"), &stepped.zookie).await
+            print_version_state(connection, awaits, stepped.version, &format!("rolled out to {share}"), &stepped.zookie)
+                .await
         }
         RolloutCommand::Status => {
             let rollout = cluster
@@ -137,7 +138,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RolloutArgs) -> Resul
             match (connection.json, rollout) {
                 (true, rollout) => print_line(json!({ "rollout": rollout.as_ref().map(to_json) }))?,
                 (false, None) => print_line("no version is being rolled out")?,
-                (false, Some(rollout)) => print_line(format_args!("version {}: {}", rollout.version, told(&rollout)))?,
+                (false, Some(rollout)) => {
+                    print_line(format_args!("version {}: {}", rollout.version, to_text(&rollout)))?
+                }
             }
             Ok(Exit::Done)
         }
@@ -145,12 +148,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RolloutArgs) -> Resul
             let finished = cluster
                 .write(async |node| node.schema_versions().finish_rollout(FinishRolloutRequest {}).await)
                 .await?;
-            done(connection, awaits, finished.version, "in force", &finished.zookie).await
+            print_version_state(connection, awaits, finished.version, "in force", &finished.zookie).await
         }
         RolloutCommand::Back(_) => {
             let stopped =
                 cluster.write(async |node| node.schema_versions().stop_rollout(StopRolloutRequest {}).await).await?;
-            done(connection, awaits, stopped.version, "taken back", &stopped.zookie).await
+            print_version_state(connection, awaits, stopped.version, "taken back", &stopped.zookie).await
         }
     }
 }
@@ -168,7 +171,7 @@ fn share(rollout: &Rollout) -> String {
 }
 
 /// Formats a rollout for people, without its version.
-pub(super) fn told(rollout: &Rollout) -> String {
+pub(super) fn to_text(rollout: &Rollout) -> String {
     format!("{} by {}", share(rollout), by(rollout))
 }
 

@@ -2,8 +2,9 @@
 
 use serde_json::json;
 
-use super::diff::ChangeLine;
-use super::rollout::told;
+use super::change_line::ChangeLine;
+use super::rollout::to_text;
+use super::version_state::{IN_FORCE, print_version_state};
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
 use crate::cli::failure::{Exit, Failure};
@@ -14,9 +15,6 @@ use crate::wire::quorate::v1::{
     DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
     RetireSchemaRequest, SchemaVersion,
 };
-
-/// The state of the active version in JSON, which keeps its earlier word.
-const IN_FORCE: &str = "in force";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -58,9 +56,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VersionsArgs) -> Resu
         versions.extend(page);
     }
     let active = versions.first().map(|version| version.id.clone());
-    let most = usize::try_from(left).unwrap_or(usize::MAX);
+    let max_versions = usize::try_from(left).unwrap_or(usize::MAX);
     let is_new = |kept: &SchemaVersion| versions.iter().all(|version| version.id != kept.id);
-    let more: Vec<SchemaVersion> = kept.into_iter().filter(is_new).take(most).collect();
+    let more: Vec<SchemaVersion> = kept.into_iter().filter(is_new).take(max_versions).collect();
     versions.extend(more);
     let rolled_out = |version: &SchemaVersion| rollout.as_ref().filter(|rollout| rollout.version == version.id);
     let state = |version: &SchemaVersion| {
@@ -91,7 +89,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VersionsArgs) -> Resu
         titles.extend(has_models.then_some("MODEL").into_iter().chain(["STATE", "WRITTEN", "KEY", "REASON"]));
         let mut rows = table(&titles);
         for version in &versions {
-            let part = rolled_out(version).map(|rollout| format!(" ({})", told(rollout))).unwrap_or_default();
+            let part = rolled_out(version).map(|rollout| format!(" ({})", to_text(rollout))).unwrap_or_default();
             let mut row = vec![version.id.clone(), version.bytes.to_string()];
             row.extend(has_models.then(|| version.model.clone()));
             let states = state(version).into_iter().map(|name| if name == IN_FORCE { "active" } else { name });
@@ -137,7 +135,7 @@ pub(super) async fn diff(connection: &ConnectionArgs, from: &str, to: &str) -> R
             node.schema_versions().diff_schema_versions(request).await
         })
         .await?;
-    let changes: Vec<ChangeLine> = answer.changes.iter().filter_map(ChangeLine::of).collect();
+    let changes: Vec<ChangeLine> = answer.changes.iter().filter_map(ChangeLine::from_planned).collect();
     let mut output = Output::new();
     if connection.json {
         let changes: Vec<_> = changes.iter().map(ChangeLine::to_json).collect();
@@ -172,7 +170,7 @@ pub(super) async fn release(connection: &ConnectionArgs, args: ReleaseArgs) -> R
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = ReleaseSchemaRequest { version: args.id.to_string() };
     let released = cluster.write(async |node| node.schema_versions().release_schema(request.clone()).await);
-    done(connection, AwaitArgs::default(), args.id, "released", &released.await?.zookie).await
+    print_version_state(connection, AwaitArgs::default(), args.id, "released", &released.await?.zookie).await
 }
 
 const RETIRE_EXAMPLES: &str = "\
@@ -193,23 +191,5 @@ pub(super) async fn retire(connection: &ConnectionArgs, args: RetireArgs) -> Res
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = RetireSchemaRequest { version: args.id.to_string() };
     let retired = cluster.write(async |node| node.schema_versions().retire_schema(request.clone()).await);
-    done(connection, AwaitArgs::default(), args.id, "retired", &retired.await?.zookie).await
-}
-
-/// Prints the new state of a version.
-pub(super) async fn done(
-    connection: &ConnectionArgs,
-    awaits: AwaitArgs,
-    id: impl std::fmt::Display,
-    what: &str,
-    zookie: &str,
-) -> Result<Exit, Failure> {
-    let document = json!({ "version": id.to_string(), "state": what, "zookie": zookie });
-    // JSON keeps the earlier words.
-    let shown = match what {
-        IN_FORCE => "is active",
-        "taken back" => "rolled back",
-        what => what,
-    };
-    awaits.done(connection, zookie, document, format!("version {id} {shown}\nzookie: {zookie}")).await
+    print_version_state(connection, AwaitArgs::default(), args.id, "retired", &retired.await?.zookie).await
 }

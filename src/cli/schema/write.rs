@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use tonic::Response;
 
-use super::versions::done;
+use super::version_state::print_version_state;
 use super::write_plan;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::edge::AwaitArgs;
@@ -79,7 +79,7 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
         plan.print(connection.json)?;
         return refusal.map_or(Ok(Exit::Done), Err);
     }
-    let connection = &args.awaits.ask(&args.reason.give(connection));
+    let connection = &args.awaits.ask(&args.reason.add_to(connection));
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let key = args.key.key();
     if args.candidate {
@@ -89,7 +89,7 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
             })
             .await
             .map_err(|error| source.locate(key.explain(error)))?;
-        return done(connection, args.awaits, kept.version, "kept as a candidate", &kept.zookie).await;
+        return print_version_state(connection, args.awaits, kept.version, "kept as a candidate", &kept.zookie).await;
     }
     let (answer, model) = cluster
         .write_once(&key, async |node| {

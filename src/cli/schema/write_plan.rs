@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::diff::ChangeLine;
+use super::change_line::ChangeLine;
 use crate::cli::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -42,7 +42,7 @@ impl WritePlan {
     /// Prints the plan for people, or as one JSON document.
     pub(super) fn print(self, as_json: bool) -> Result<(), Failure> {
         let PlanSchemaResponse { changes, obstacles, without_effect, incomplete, zookie } = self.0;
-        let changes: Vec<ChangeLine> = changes.iter().filter_map(ChangeLine::of).collect();
+        let changes: Vec<ChangeLine> = changes.iter().filter_map(ChangeLine::from_planned).collect();
         let mut output = Output::new();
         if as_json {
             let changes: Vec<_> = changes.iter().map(ChangeLine::to_json).collect();

@@ -58,7 +58,7 @@ fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Val
             if depth < MAX_DEPTH {
                 walk(&path, depth + 1, found)?;
             }
-        } else if is_named_so(&path) && path.is_file() {
+        } else if has_validatable_name(&path) && path.is_file() {
             found.push(path);
         }
     }
@@ -66,7 +66,7 @@ fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Val
 }
 
 /// Whether the name is that of a file that can be validated. `go.mod` is not.
-fn is_named_so(path: &Path) -> bool {
+fn has_validatable_name(path: &Path) -> bool {
     ["yaml", "yml", "zed", "fga"].contains(&ending(path).as_str()) || path.ends_with("fga.mod")
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_stands_for_what_can_be_judged_below_it() {
+    fn a_folder_stands_for_what_can_be_validated_below_it() {
         let folder = tempfile::tempdir().expect("a folder");
         let write = |name: &str, text: &str| {
             let path = folder.path().join(name);

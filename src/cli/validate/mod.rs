@@ -60,15 +60,15 @@ fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
     let mut output = Output::new();
     let mut failed = 0;
     let mut count = 0;
-    let mut tell = |path: &Path, report: Report| {
+    let mut print_result = |path: &Path, report: Report| {
         count += 1;
         failed += usize::from(!report.problems.is_empty());
-        if args.json { tell_json(&mut output, path, &report) } else { tell_text(&mut output, path, &report) }
+        if args.json { print_json(&mut output, path, &report) } else { print_text(&mut output, path, &report) }
     };
     for named in &args.files {
         match files(named) {
-            Ok(paths) => paths.iter().try_for_each(|path| tell(path, validate_file(path)))?,
-            Err(problem) => tell(named, problem.into())?,
+            Ok(paths) => paths.iter().try_for_each(|path| print_result(path, validate_file(path)))?,
+            Err(problem) => print_result(named, problem.into())?,
         }
     }
     output.flush()?;
@@ -88,7 +88,7 @@ fn validate_file(path: &Path) -> Report {
     }
 }
 
-fn tell_json(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
+fn print_json(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
     let all = |problems: &[ValidationProblem]| problems.iter().map(|problem| problem.json(path)).collect::<Vec<_>>();
     let mut line = json!({
         "file": path.display().to_string(),
@@ -112,7 +112,7 @@ fn tell_json(output: &mut Output, path: &Path, Report { problems, warnings, coun
     output.json(&line)
 }
 
-fn tell_text(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
+fn print_text(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
     for warning in warnings {
         // On a terminal, it stands behind the lines about earlier files.
         output.flush()?;

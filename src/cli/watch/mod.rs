@@ -67,9 +67,9 @@ pub(super) async fn run(args: WatchArgs) -> Result<Exit, Failure> {
     let mut watch = Watch {
         after: match (&args.zookie, args.at) {
             (Some(zookie), _) => zookie.clone(),
-            (None, Some(time)) => then(&args.connection, time).await?,
+            (None, Some(time)) => zookie_at(&args.connection, time).await?,
             (None, None) if args.existing => String::new(),
-            (None, None) => now(&args.connection.open(DEFAULT_TIMEOUT)?).await?,
+            (None, None) => newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await?,
         },
         printer: Printer::new(args.connection.json, args.checkpoints),
         cluster: args.connection.open_streams()?,
@@ -89,13 +89,13 @@ pub(super) async fn run(args: WatchArgs) -> Result<Exit, Failure> {
 }
 
 /// Returns the newest state, so that even a watch that is interrupted before its first message misses no changes.
-async fn now(cluster: &Connection) -> Result<String, Failure> {
+async fn newest_zookie(cluster: &Connection) -> Result<String, Failure> {
     let floors = cluster.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await).await?;
     Ok(floors.read_at.unwrap_or_default().token)
 }
 
 /// Returns the state at `time`.
-async fn then(connection: &ConnectionArgs, time: TimestampMs) -> Result<String, Failure> {
+async fn zookie_at(connection: &ConnectionArgs, time: TimestampMs) -> Result<String, Failure> {
     let cluster = PastArgs::at(time).ask(connection, None).await?.open(DEFAULT_TIMEOUT)?;
     let schema = cluster.read(async |node| node.schema().reflect_schema(ReflectSchemaRequest::default()).await).await?;
     Ok(schema.read_at.unwrap_or_default().token)

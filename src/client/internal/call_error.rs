@@ -272,7 +272,7 @@ impl CallError {
     }
 
     /// Whether no server answered at all, for example because the address belongs to something else.
-    pub fn met_nobody(&self) -> bool {
+    pub fn reached_no_server(&self) -> bool {
         self.is_unsent() || causes(&self.status).any(hung_up)
     }
 

@@ -21,7 +21,8 @@ use terminal::{Input, Screen};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
 
-use super::overview::{ClusterOverview, to_json};
+use super::json::to_json;
+use super::overview::ClusterOverview;
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::interrupt::end_without_reader;
@@ -33,8 +34,8 @@ pub(super) async fn run(connection: &ConnectionArgs, interval: Duration) -> Resu
     let mut surveyor = ClusterPoller::new(connection, interval)?;
     let mut tracker = RateTracker::default();
     // Until the first result, an error such as a wrong flag or key ends the command as usual.
-    let mut look = tokio::select! {
-        first = surveyor.look() => DashboardFrame::of(first?, &mut tracker),
+    let mut frame = tokio::select! {
+        first = surveyor.poll() => DashboardFrame::new(first?, &mut tracker),
         Some(Input::Quit) = inputs.next() => return Ok(Exit::Done),
     };
     let mut canvas = if io::stdout().is_terminal() && !connection.json {
@@ -47,11 +48,11 @@ pub(super) async fn run(connection: &ConnectionArgs, interval: Duration) -> Resu
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
-    canvas.show(&look, interval)?;
+    canvas.show(&frame, interval)?;
     loop {
         let next = async {
             ticks.tick().await;
-            surveyor.look().await
+            surveyor.poll().await
         };
         tokio::pin!(next);
         let found = loop {
@@ -59,15 +60,15 @@ pub(super) async fn run(connection: &ConnectionArgs, interval: Duration) -> Resu
                 found = &mut next => break found,
                 Some(input) = inputs.next() => match input {
                     Input::Quit => return Ok(Exit::Done),
-                    Input::Resized => canvas.redraw(&look, interval)?,
+                    Input::Resized => canvas.redraw(&frame, interval)?,
                 },
             }
         };
         match found {
-            Ok(view) => look = DashboardFrame::of(view, &mut tracker),
-            Err(failure) => look.problem = Some(failure.message().to_owned()),
+            Ok(view) => frame = DashboardFrame::new(view, &mut tracker),
+            Err(failure) => frame.problem = Some(failure.message().to_owned()),
         }
-        if canvas.show(&look, interval)? == OutputReader::Gone {
+        if canvas.show(&frame, interval)? == OutputReader::Gone {
             return Ok(Exit::Done);
         }
     }
@@ -82,7 +83,7 @@ struct DashboardFrame {
 }
 
 impl DashboardFrame {
-    fn of(view: ClusterOverview, tracker: &mut RateTracker) -> Self {
+    fn new(view: ClusterOverview, tracker: &mut RateTracker) -> Self {
         let pace = tracker.take(&view, Instant::now());
         Self { view, pace, problem: None }
     }
@@ -106,18 +107,18 @@ enum Display {
 }
 
 impl Display {
-    fn show(&mut self, look: &DashboardFrame, interval: Duration) -> Result<OutputReader, Failure> {
+    fn show(&mut self, frame: &DashboardFrame, interval: Duration) -> Result<OutputReader, Failure> {
         match self {
-            Self::Terminal(screen) => screen.draw(&look.lines(interval))?,
+            Self::Terminal(screen) => screen.draw(&frame.lines(interval))?,
             Self::Lines { output, json: true } => {
-                let mut value = to_json(&look.view);
-                look.pace.add_to(&mut value);
-                value["problem"] = json!(look.problem);
+                let mut value = to_json(&frame.view);
+                frame.pace.add_to(&mut value);
+                value["problem"] = json!(frame.problem);
                 output.json(&value)?;
                 output.flush()?;
             }
             Self::Lines { output, json: false } => {
-                for line in look.lines(interval) {
+                for line in frame.lines(interval) {
                     output.line(line.plain())?;
                 }
                 output.line("")?;
@@ -131,9 +132,9 @@ impl Display {
     }
 
     /// Draws again after a change of the terminal's size.
-    fn redraw(&mut self, look: &DashboardFrame, interval: Duration) -> Result<(), Failure> {
+    fn redraw(&mut self, frame: &DashboardFrame, interval: Duration) -> Result<(), Failure> {
         match self {
-            Self::Terminal(screen) => screen.draw(&look.lines(interval)),
+            Self::Terminal(screen) => screen.draw(&frame.lines(interval)),
             Self::Lines { .. } => Ok(()),
         }
     }

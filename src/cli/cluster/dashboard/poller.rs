@@ -28,18 +28,18 @@ pub(super) struct ClusterPoller<'a> {
     lineage: Option<String>,
     /// The time limit for the nodes that are already known, and then again for newly found ones: together less than the
     /// interval.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<'a> ClusterPoller<'a> {
     pub(super) fn new(flags: &'a ConnectionArgs, interval: Duration) -> Result<Self, Failure> {
-        let patience = interval.mul_f32(0.45);
-        let named = flags.open_each(patience)?;
-        Ok(Self { flags, named, members: BTreeMap::new(), lineage: None, patience })
+        let timeout = interval.mul_f32(0.45);
+        let named = flags.open_each(timeout)?;
+        Ok(Self { flags, named, members: BTreeMap::new(), lineage: None, timeout })
     }
 
     /// Asks all nodes for their status. Fails if none answers.
-    pub(super) async fn look(&mut self) -> Result<ClusterOverview, Failure> {
+    pub(super) async fn poll(&mut self) -> Result<ClusterOverview, Failure> {
         let named = join_all(self.named.iter().map(|node| self.ask(node)));
         let members = self.ask_members(self.members.keys());
         let (named, members) = join(named, members).await;
@@ -67,7 +67,7 @@ impl<'a> ClusterPoller<'a> {
             return Err(problem.unwrap_or_else(|| Failure::new("no node of the cluster answers")));
         };
         let known: Vec<u64> = answers.iter().map(|said| said.node_id).collect();
-        let strangers = self.meet(&view, &known);
+        let strangers = self.update_members(&view, &known);
         sort(&mut answers, self.ask_members(strangers.iter()).await);
         let each = view.members.iter().map(|member| {
             let is_same_node = |said: &&StatusResponse| said.node_id == member.node_id && said.lineage == view.lineage;
@@ -86,7 +86,7 @@ impl<'a> ClusterPoller<'a> {
 
     async fn ask(&self, node: &Connection) -> Result<StatusResponse, Failure> {
         let late = |_| Failure::new("the nodes did not answer in time");
-        tokio::time::timeout(self.patience, ask(node)).await.map_err(late)?
+        tokio::time::timeout(self.timeout, ask(node)).await.map_err(late)?
     }
 
     /// Chooses the answer with the list of members: from the latest leader, which also knows how far each log is, or
@@ -103,7 +103,7 @@ impl<'a> ClusterPoller<'a> {
 
     /// Updates the connections to the members of `view`, and drops all others. Returns the addresses of new members
     /// that have not answered yet.
-    fn meet(&mut self, view: &StatusResponse, known: &[u64]) -> Vec<String> {
+    fn update_members(&mut self, view: &StatusResponse, known: &[u64]) -> Vec<String> {
         let addresses: Vec<_> = view.members.iter().map(|it| (it.client_address.clone(), it.node_id)).collect();
         self.members.retain(|address, _| addresses.iter().any(|(at, _)| at == address));
         let mut strangers = Vec::new();
@@ -112,7 +112,7 @@ impl<'a> ClusterPoller<'a> {
                 continue;
             }
             // The advertised address may be invalid, or unreachable from here.
-            if let Ok(node) = self.flags.open_at(&address, self.patience) {
+            if let Ok(node) = self.flags.open_at(&address, self.timeout) {
                 self.members.insert(address.clone(), node);
                 if !known.contains(&node_id) {
                     strangers.push(address);

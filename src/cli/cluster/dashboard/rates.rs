@@ -101,7 +101,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cli::cluster::overview::to_json;
+    use crate::cli::cluster::json::to_json;
     use crate::wire::quorate::v1::{Member, StatusResponse};
 
     fn view(term: u64, committed: u64, checks: &[(u64, Option<u64>)]) -> ClusterOverview {

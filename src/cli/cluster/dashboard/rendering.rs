@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::rates::{ClusterRates, NodeRates};
 use crate::api::ProblemKind;
-use crate::cli::cluster::overview::{ClusterOverview, short_hash, state_name};
-use crate::cli::cluster::problems::{problem_text, problems};
+use crate::cli::cluster::overview::{ClusterOverview, problem_text, short_hash, state_name};
+use crate::cli::cluster::problems::problems;
 use crate::wire::quorate::v1::status_response::State;
 use crate::wire::quorate::v1::{Member, StatusResponse};
 
@@ -40,7 +40,7 @@ impl Span {
 pub(super) struct Line(pub(super) Vec<Span>);
 
 impl Line {
-    fn of(tone: Tone, text: impl Into<String>) -> Self {
+    fn new(tone: Tone, text: impl Into<String>) -> Self {
         Self(vec![Span::new(tone, text)])
     }
 
@@ -68,10 +68,10 @@ pub(super) fn picture(
     let asked = view.asked();
     let mut lines = Vec::new();
     if let Some(problem) = problem {
-        lines.push(Line::of(Tone::Bad, format!("no node answers; this is the last known state: {problem}")));
+        lines.push(Line::new(Tone::Bad, format!("no node answers; this is the last known state: {problem}")));
     }
     if asked.state() == State::Waiting {
-        lines.push(Line::of(Tone::Plain, "This node is new: it has not joined a cluster yet."));
+        lines.push(Line::new(Tone::Plain, "This node is new: it has not joined a cluster yet."));
         return lines;
     }
     lines.push(Line(vec![
@@ -85,9 +85,9 @@ pub(super) fn picture(
         Span::new(Tone::Good, sparkline(pace.commits.iter().copied())),
     ]));
     let elections = if pace.elections > 0 { Tone::Warning } else { Tone::Plain };
-    lines.push(Line::of(elections, format!("elections seen {}", pace.elections)));
+    lines.push(Line::new(elections, format!("elections seen {}", pace.elections)));
     if let Some(divergence) = view.divergence() {
-        lines.push(Line::of(Tone::Bad, divergence));
+        lines.push(Line::new(Tone::Bad, divergence));
     }
     lines.push(Line::default());
     let rows: Vec<_> = view.rows().map(|(member, said)| row(view, pace, member, said)).collect();
@@ -99,7 +99,7 @@ pub(super) fn picture(
     }
     for problem in &problems {
         let tone = if problem.critical { Tone::Bad } else { Tone::Warning };
-        lines.push(Line::of(tone, format!("problem: {}", problem_text(problem))));
+        lines.push(Line::new(tone, format!("problem: {}", problem_text(problem))));
     }
     lines
 }
@@ -165,10 +165,10 @@ fn aligned(rows: Vec<[Span; 11]>) -> impl Iterator<Item = Line> {
 }
 
 fn sparkline(values: impl Iterator<Item = f64> + Clone) -> String {
-    let most = values.clone().fold(1.0, f64::max);
+    let max_value = values.clone().fold(1.0, f64::max);
     let top = (BARS.len() - 1) as f64;
     // From 0 to 7, whatever the value: a cast of a float saturates.
-    values.map(|value| BARS[((value / most * top).round() as usize).min(BARS.len() - 1)]).collect()
+    values.map(|value| BARS[((value / max_value * top).round() as usize).min(BARS.len() - 1)]).collect()
 }
 
 fn rate_text(rate: f64) -> String {

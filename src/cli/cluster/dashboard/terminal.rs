@@ -44,7 +44,7 @@ impl Screen {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             // Otherwise the message would go to the alternate screen, where nobody would see it.
-            give_back();
+            restore_terminal();
             before(info);
         }));
         TERMINAL_IN_USE.store(true, Ordering::SeqCst);
@@ -86,12 +86,12 @@ impl Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         self.over.store(true, Ordering::SeqCst);
-        give_back();
+        restore_terminal();
     }
 }
 
 /// Restores the terminal. Repeated calls do nothing.
-fn give_back() {
+fn restore_terminal() {
     if TERMINAL_IN_USE.swap(false, Ordering::SeqCst) {
         let _ = execute!(io::stdout(), ResetColor, EnableLineWrap, cursor::Show, LeaveAlternateScreen);
         let _ = disable_raw_mode();

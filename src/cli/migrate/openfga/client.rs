@@ -43,7 +43,7 @@ const TRANSIENT_ERRORS: [&str; 4] = [
 pub(super) struct OpenfgaEndpoint {
     calls: Connection,
     role: EndpointRole,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 /// The role of a side, which decides how errors are explained, and whether it accepts ids.
@@ -57,25 +57,25 @@ enum EndpointRole {
 }
 
 impl OpenfgaEndpoint {
-    pub(super) fn source(args: &SourceArgs, patience: Duration) -> Result<Self, Failure> {
-        Ok(Self { calls: args.connect(CALL_TIMEOUT)?, role: EndpointRole::Source(args.from.clone()), patience })
+    pub(super) fn source(args: &SourceArgs, retry_timeout: Duration) -> Result<Self, Failure> {
+        Ok(Self { calls: args.connect(CALL_TIMEOUT)?, role: EndpointRole::Source(args.from.clone()), retry_timeout })
     }
 
-    pub(super) fn target(args: &TargetArgs, patience: Duration) -> Result<Self, Failure> {
-        Ok(Self { calls: args.connect(CALL_TIMEOUT)?, role: EndpointRole::Target(args.to.clone()), patience })
+    pub(super) fn target(args: &TargetArgs, retry_timeout: Duration) -> Result<Self, Failure> {
+        Ok(Self { calls: args.connect(CALL_TIMEOUT)?, role: EndpointRole::Target(args.to.clone()), retry_timeout })
     }
 
-    pub(super) fn cluster(connection: &ConnectionArgs, patience: Duration) -> Result<Self, Failure> {
-        Ok(Self { calls: connection.open(CALL_TIMEOUT)?, role: EndpointRole::Cluster, patience })
+    pub(super) fn cluster(connection: &ConnectionArgs, retry_timeout: Duration) -> Result<Self, Failure> {
+        Ok(Self { calls: connection.open(CALL_TIMEOUT)?, role: EndpointRole::Cluster, retry_timeout })
     }
 
     /// Makes the first call. If nobody answers it, the address is more likely wrong than the server away, so this does not
     /// wait for it.
-    pub(super) async fn meet(&self) -> Result<(), Failure> {
+    pub(super) async fn probe(&self) -> Result<(), Failure> {
         let request = ListStoresRequest { page_size: Some(1), ..ListStoresRequest::default() };
         let met = self.calls.call(CallKind::Read, async |node| node.openfga().list_stores(request.clone()).await);
         match met.await {
-            Err(error) if error.met_nobody() => Err(self.explain(error)),
+            Err(error) if error.reached_no_server() => Err(self.explain(error)),
             // The next call repeats or explains what else may fail.
             Ok(_) | Err(_) => Ok(()),
         }
@@ -104,15 +104,15 @@ impl OpenfgaEndpoint {
         F: Fn(OpenfgaClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut patience = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.retry_timeout);
         loop {
-            let answer = self.calls.call(kind, async |node| call(node.openfga()).await.map_err(in_grpc));
+            let answer = self.calls.call(kind, async |node| call(node.openfga()).await.map_err(with_grpc_code));
             match answer.await {
                 Ok(answer) => return Ok(answer),
                 Err(error) if kind == CallKind::Write && error.outcome_unknown() => return Err(error),
                 // Existing data conflicts with the call, so a retry would fail too.
                 Err(error) if error.code() == Code::Aborted => return Err(error),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => backoff.wait(error).await?,
             }
         }
     }
@@ -124,7 +124,7 @@ impl OpenfgaEndpoint {
             EndpointRole::Source(address) => ("source", address, "--from", "QUORATE_FROM_KEY"),
             EndpointRole::Target(address) => ("target", address, "--to", "QUORATE_TO_KEY"),
         };
-        let hint = if error.met_nobody() {
+        let hint = if error.reached_no_server() {
             format!(
                 "is it running, and is this its gRPC address, not the one for HTTP? with TLS write {flag} https://HOST:PORT, \
                  and {flag}-ca for an authority of your own"
@@ -140,7 +140,7 @@ impl OpenfgaEndpoint {
     }
 
     /// Creates the request for a new store or model. It includes the id if the destination accepts ids.
-    fn new_one<T>(&self, message: T, id: &str) -> Request<T> {
+    fn creation_request<T>(&self, message: T, id: &str) -> Request<T> {
         let mut request = Request::new(message);
         // No server assigns an id that cannot be sent in a header.
         if let (EndpointRole::Cluster, Ok(id)) = (&self.role, id.parse()) {
@@ -167,7 +167,7 @@ impl OpenfgaEndpoint {
 
     /// Creates a copy of the store, and returns its id.
     pub(super) async fn create_store(&self, store: &Store) -> Result<String, Failure> {
-        let request = || self.new_one(CreateStoreRequest { name: store.name.clone() }, &store.id);
+        let request = || self.creation_request(CreateStoreRequest { name: store.name.clone() }, &store.id);
         // If the server assigns the id, a retry would create a second store.
         let kind = if let EndpointRole::Target(_) = self.role { CallKind::Write } else { CallKind::KeyedWrite };
         let created = self.ask_with(kind, |mut it| async move { it.create_store(request()).await }).await;
@@ -213,7 +213,7 @@ impl OpenfgaEndpoint {
             let AuthorizationModel { id, schema_version, type_definitions, conditions } = model.clone();
             let store_id = store.to_owned();
             let request = WriteAuthorizationModelRequest { store_id, type_definitions, schema_version, conditions };
-            self.new_one(request, &id)
+            self.creation_request(request, &id)
         };
         let written = self.change(|mut it| async move { it.write_authorization_model(request()).await }).await;
         let at = format!("model {} of store {store}", model.id);
@@ -297,7 +297,7 @@ fn write_times(times: &[Option<Timestamp>]) -> Option<MetadataValue<Ascii>> {
 }
 
 /// Gives an error that passes the gRPC code after which a read may be repeated, and the outcome of a write is unknown.
-fn in_grpc(status: Status) -> Status {
+fn with_grpc_code(status: Status) -> Status {
     let passes =
         status.code() == Code::Unknown && TRANSIENT_ERRORS.iter().any(|begin| status.message().starts_with(begin));
     if passes { Status::deadline_exceeded(status.message()) } else { status }
@@ -326,7 +326,7 @@ mod tests {
         OpenfgaEndpoint {
             calls: calls.expect("an address"),
             role: EndpointRole::Source(address),
-            patience: Duration::from_secs(300),
+            retry_timeout: Duration::from_secs(300),
         }
     }
 
@@ -342,7 +342,7 @@ mod tests {
                 open.push(connection);
             }
         });
-        let told = source(&address).meet().await.expect_err("it does not speak gRPC").whole();
+        let told = source(&address).probe().await.expect_err("it does not speak gRPC").whole();
         assert!(told.contains("not the one for HTTP") && !told.contains("taken effect"), "{told}");
     }
 
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn what_passes_is_known_by_its_words() {
-        let error = |kind, message: &str| CallError::new(kind, "a:1", in_grpc(Status::unknown(message)));
+        let error = |kind, message: &str| CallError::new(kind, "a:1", with_grpc_code(Status::unknown(message)));
         for message in TRANSIENT_ERRORS {
             assert!(error(CallKind::Read, message).is_transient(), "{message}");
             assert!(error(CallKind::KeyedWrite, message).is_transient(), "{message}");

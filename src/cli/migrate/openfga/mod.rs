@@ -75,7 +75,7 @@ async fn move_stores(
     as_json: bool,
 ) -> Result<Exit, Failure> {
     let mut interrupt = Interrupt::listen()?;
-    let migrated = interrupt.unless_asked(migrate(source, destination, &mut ids, args)).await;
+    let migrated = interrupt.unless_interrupted(migrate(source, destination, &mut ids, args)).await;
     let stopped = || {
         let left = "repeat the command to continue: what was copied is found again";
         Failure::with_exit(interrupt.exit(), "stopped before both sides were equal").hint(left)
@@ -84,7 +84,7 @@ async fn move_stores(
     report(&moving, &ids, as_json)?;
     if args.follow {
         note("both sides are equal; following the changes of the source");
-        match interrupt.unless_asked(follow(source, destination, &mut ids, &mut moving)).await {
+        match interrupt.unless_interrupted(follow(source, destination, &mut ids, &mut moving)).await {
             Some(Err(failure)) => return Err(failure),
             Some(Ok(never)) => match never {},
             None => report(&moving, &ids, as_json)?,
@@ -100,8 +100,8 @@ async fn migrate(
     ids: &mut IdMap,
     args: &CopyArgs,
 ) -> Result<Vec<StoreCopy>, Failure> {
-    source.meet().await?;
-    destination.meet().await?;
+    source.probe().await?;
+    destination.probe().await?;
     let mut stores = source.stores().await?;
     if let Some(missing) = args.only.iter().find(|id| stores.iter().all(|store| store.id != **id)) {
         return Err(Failure::usage(format!("the source has no store {missing}")));

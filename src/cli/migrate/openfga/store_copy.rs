@@ -1,4 +1,5 @@
 //! Copies one store: its models, its tuples, and the changes since.
+//! Also compares the contents of two stores, by a hash for each tuple.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -204,7 +205,7 @@ impl StoreCopy {
         if let Some(touched) = &mut self.touched {
             changes.iter().filter_map(|change| change.tuple_key.as_ref()).for_each(|key| touched.add(key));
         }
-        let (deletes, writes) = last_words(changes);
+        let (deletes, writes) = final_changes(changes);
         for part in deletes.chunks(PER_WRITE) {
             self.delete(destination, part).await?;
         }
@@ -224,14 +225,14 @@ impl StoreCopy {
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
         goes_on: bool,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<(), Failure> {
         let begin = Instant::now();
         loop {
             self.catch_up(source, destination, ids).await?;
             self.touched = goes_on.then(ChangedTuples::default);
-            let there = TupleHashes::of(source, &self.moved.id).await?;
-            let here = TupleHashes::of(destination, &self.copied.id).await?;
+            let there = TupleHashes::read(source, &self.moved.id).await?;
+            let here = TupleHashes::read(destination, &self.copied.id).await?;
             self.moved.tuples = here.count();
             if goes_on {
                 // Read all changes that the source made during the comparison.
@@ -241,7 +242,7 @@ impl StoreCopy {
             if differences == 0 {
                 return Ok(());
             }
-            if begin.elapsed() > patience {
+            if begin.elapsed() > retry_timeout {
                 let store = &self.moved.id;
                 return Err(Failure::new(format!("{differences} tuples of store {store} still differ"))
                     .hint("repeat the command while less is written to the source"));
@@ -328,7 +329,7 @@ impl StoreCopy {
 }
 
 /// Returns the final state of each tuple: first the deleted ones, then the written ones.
-fn last_words(changes: Vec<TupleChange>) -> (Vec<TupleKey>, Vec<Dated>) {
+fn final_changes(changes: Vec<TupleChange>) -> (Vec<TupleKey>, Vec<Dated>) {
     let mut last = HashMap::new();
     for (at, change) in changes.into_iter().enumerate() {
         let is_deleted = change.operation() == TupleOperation::Delete;
@@ -361,7 +362,7 @@ impl ChangedTuples {
 }
 
 impl TupleHashes {
-    pub(super) async fn of(side: &OpenfgaEndpoint, store: &str) -> Result<Self, Failure> {
+    pub(super) async fn read(side: &OpenfgaEndpoint, store: &str) -> Result<Self, Failure> {
         let mut all = Self::default();
         let mut token = String::new();
         loop {
@@ -430,7 +431,7 @@ mod tests {
         };
         use TupleOperation::{Delete, Write};
         let changes = [("a", Write), ("b", Write), ("a", Delete), ("c", Delete), ("c", Write)];
-        let (deleted, written) = last_words(changes.map(|(user, operation)| change(user, operation)).to_vec());
+        let (deleted, written) = final_changes(changes.map(|(user, operation)| change(user, operation)).to_vec());
         let users = |keys: Vec<TupleKey>| keys.into_iter().map(|key| key.user).collect::<Vec<_>>();
         let written = written.into_iter().map(|(key, _)| key).collect();
         assert_eq!((users(deleted), users(written)), (vec!["a".to_owned()], vec!["b".to_owned(), "c".to_owned()]));

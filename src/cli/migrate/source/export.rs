@@ -1,7 +1,7 @@
 //! Reads all relationships of one state, in pages, from a position on.
 //!
-//! There are three ways, and not every server supports each: the bulk export, the same call under its earlier name, and
-//! reading type by type. The first supported one is used. A position includes the way, since each has its own cursors.
+//! There are three methods, and not every server supports each: the bulk export, the same call under its earlier name, and
+//! reading type by type. The first supported one is used. A position includes the method, since each has its own cursors.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ enum ExportMethod {
 /// A position after a page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli::migrate) struct ExportPosition {
-    way: ExportMethod,
+    #[serde(rename = "way")] // as in the state files of earlier versions
+    method: ExportMethod,
     /// The type that is being read, if pages are read type by type.
     object_type: Option<String>,
     /// Absent before the first page of a type.
@@ -86,7 +87,8 @@ impl Pages {
         types: &[String],
         place: Option<ExportPosition>,
     ) -> Self {
-        let place = place.unwrap_or(ExportPosition { way: ExportMethod::ExportBulk, object_type: None, cursor: None });
+        let place =
+            place.unwrap_or(ExportPosition { method: ExportMethod::ExportBulk, object_type: None, cursor: None });
         let mut types: VecDeque<String> = types.iter().cloned().collect();
         if let Some(at) = &place.object_type {
             while types.pop_front().is_some_and(|read| read != *at) {}
@@ -143,7 +145,7 @@ impl Pages {
             match read {
                 // Some servers report an unsupported call only here.
                 Err(status) if status.code() == Code::Unimplemented && self.place.cursor.is_none() => {
-                    self.other_way(CallError::in_stream(status))?;
+                    self.fall_back(CallError::in_stream(status))?;
                 }
                 Err(status) => {
                     self.stream = None;
@@ -163,7 +165,7 @@ impl Pages {
 
     fn end_of_stream(&mut self) {
         self.stream = None;
-        if self.place.way == ExportMethod::ByType {
+        if self.place.method == ExportMethod::ByType {
             self.next_type();
         } else {
             self.ended = true;
@@ -177,12 +179,12 @@ impl Pages {
     }
 
     /// Switches to the next call after an unsupported one. Returns `error` if there is none.
-    fn other_way(&mut self, error: CallError) -> Result<(), CallError> {
+    fn fall_back(&mut self, error: CallError) -> Result<(), CallError> {
         self.stream = None;
-        match self.place.way {
-            ExportMethod::ExportBulk => self.place.way = ExportMethod::BulkExport,
+        match self.place.method {
+            ExportMethod::ExportBulk => self.place.method = ExportMethod::BulkExport,
             ExportMethod::BulkExport => {
-                self.place.way = ExportMethod::ByType;
+                self.place.method = ExportMethod::ByType;
                 self.next_type();
             }
             ExportMethod::ByType => return Err(error),
@@ -196,7 +198,7 @@ impl Pages {
             ExportState::Later | ExportState::Found => at_least(&self.token),
         });
         let optional_cursor = self.place.cursor.clone().map(|token| Cursor { token });
-        let opened = match self.place.way {
+        let opened = match self.place.method {
             ExportMethod::ExportBulk => {
                 let request = ExportBulkRelationshipsRequest {
                     consistency,
@@ -247,7 +249,7 @@ impl Pages {
                 self.stream = Some(stream);
                 Ok(())
             }
-            Err(error) if error.code() == Code::Unimplemented && self.place.cursor.is_none() => self.other_way(error),
+            Err(error) if error.code() == Code::Unimplemented && self.place.cursor.is_none() => self.fall_back(error),
             Err(error)
                 if self.state == ExportState::ExactOrLater && error.reason().as_deref() == Some("BELOW_FLOOR") =>
             {
@@ -267,7 +269,8 @@ impl Pages {
                 "the connection was lost before the first page, and the state has changed since; start again";
             return Err(CallError::in_stream(Status::aborted(MOVED_ON)));
         }
-        (self.state, self.token) = (ExportState::Found, at);
+        self.state = ExportState::Found;
+        self.token = at;
         Ok(())
     }
 }

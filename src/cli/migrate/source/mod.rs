@@ -1,6 +1,7 @@
 //! The source of a migration, accessed through the calls of `authzed.api.v1` that every SpiceDB has.
 //!
 //! This module only reads. It must not know how the data is used.
+//! It also has the flags for the source, and explains its errors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl Source {
     }
 
     /// Creates a source from connections to the command's own cluster.
-    pub(super) fn of(calls: Arc<Connection>, streams: Arc<Connection>) -> Self {
+    pub(super) fn from_connections(calls: Arc<Connection>, streams: Arc<Connection>) -> Self {
         Self { calls, streams }
     }
 
@@ -191,10 +192,10 @@ impl SourceArgs {
 
 /// Explains `error`, which a call to the source at `endpoint` returned.
 pub(in crate::cli::migrate) fn problem(endpoint: &str, error: CallError) -> Failure {
-    let met_nobody = error.met_nobody();
+    let reached_no_server = error.reached_no_server();
     let code = error.code();
     let failure = Failure::from(error).at(format_args!("the source at {endpoint}"));
-    match (met_nobody, code) {
+    match (reached_no_server, code) {
         (true, _) => failure.hint(
             "is it running, and is this its gRPC address? with TLS write --from https://HOST:PORT, and --from-ca for an \
              authority of your own",

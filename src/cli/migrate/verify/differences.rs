@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::fingerprint::{Fingerprint, bucket, hash, text};
 use crate::cli::failure::Failure;
 use crate::cli::migrate::destination::types_of;
-use crate::cli::migrate::initial_copy::ahead;
+use crate::cli::migrate::initial_copy::prefetch;
 use crate::cli::migrate::verify::Sides;
 use crate::wire::authzed::v1::subject_filter::RelationFilter;
 use crate::wire::authzed::v1::{Relationship, RelationshipFilter, SubjectFilter};
@@ -46,7 +46,7 @@ impl Differences {
         sides: &Sides<'_>,
         there: &Fingerprint,
         here: &Fingerprint,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Self, Failure> {
         let mut buckets = there.differing(here);
         if buckets.is_empty() {
@@ -54,8 +54,8 @@ impl Differences {
         }
         let mut found = Self { more: buckets.len() > MAX_BUCKETS, ..Self::default() };
         buckets.truncate(MAX_BUCKETS);
-        let of_source = members(sides, true, &buckets, patience).await?;
-        let of_here = members(sides, false, &buckets, patience).await?;
+        let of_source = members(sides, true, &buckets, retry_timeout).await?;
+        let of_here = members(sides, false, &buckets, retry_timeout).await?;
         let (Some(mut of_source), Some(mut of_here)) = (of_source, of_here) else {
             return Ok(Self { more: true, ..found });
         };
@@ -74,7 +74,8 @@ impl Differences {
         let deadline = Instant::now() + sides.settle;
         let asked = candidates.len();
         loop {
-            (self.only_source, self.only_here) = (Vec::new(), Vec::new());
+            self.only_source.clear();
+            self.only_here.clear();
             let mut left = Vec::new();
             for candidate in candidates {
                 let there = find(sides, true, &candidate).await?;
@@ -106,12 +107,12 @@ async fn members(
     sides: &Sides<'_>,
     is_source: bool,
     buckets: &[usize],
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Option<HashMap<String, Relationship>>, Failure> {
     let side = if is_source { sides.source } else { sides.here };
     let head = side.head().await.map_err(|error| sides.explain(is_source, error))?;
     let Some(head) = head else { return Ok(Some(HashMap::new())) };
-    let mut pages = ahead(side.export(&head.token, &types_of(&head.schema)?, None).or_later(), patience);
+    let mut pages = prefetch(side.export(&head.token, &types_of(&head.schema)?, None).or_later(), retry_timeout);
     let mut found = HashMap::new();
     while let Some(page) = pages.recv().await {
         for relationship in page.map_err(|error| sides.explain(is_source, error))?.relationships {

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::cli::relationship_syntax::{parse_tuple, relationship_to_wire};
 
-    fn of(texts: &[&str]) -> Fingerprint {
+    fn fingerprint(texts: &[&str]) -> Fingerprint {
         let mut fingerprint = Fingerprint::new();
         for text in texts {
             fingerprint.add(&relationship_to_wire(&parse_tuple(text).expect("a relationship")));
@@ -111,8 +111,8 @@ mod tests {
     fn the_order_does_not_matter_and_everything_else_does() {
         let one = "doc:1#viewer@user:a[cave:{\"x\":1}]";
         let two = "team:1#member@user:a";
-        assert_eq!(of(&[one, two]).differing(&of(&[two, one])), [0usize; 0]);
-        assert_eq!((of(&[one, two]).count(), of(&[one, two]).count_of("doc")), (2, 1));
+        assert_eq!(fingerprint(&[one, two]).differing(&fingerprint(&[two, one])), [0usize; 0]);
+        assert_eq!((fingerprint(&[one, two]).count(), fingerprint(&[one, two]).count_of("doc")), (2, 1));
         for other in [
             "doc:1#viewer@user:a[cave:{\"x\":2}]",
             "doc:1#viewer@user:a[cave]",
@@ -120,11 +120,11 @@ mod tests {
             "doc:1#viewer@user:a[cave:{\"x\":1}][expiration:2030-01-01T00:00:00Z]",
             "doc:1#viewer@user:a#member[cave:{\"x\":1}]",
         ] {
-            assert!(!of(&[one, two]).differing(&of(&[other, two])).is_empty(), "{other}");
+            assert!(!fingerprint(&[one, two]).differing(&fingerprint(&[other, two])).is_empty(), "{other}");
         }
         // One text twice must differ from another text twice.
-        assert!(!of(&[one, one]).differing(&of(&[two, two])).is_empty());
-        assert!(!of(&[one]).differing(&of(&[one, one])).is_empty());
+        assert!(!fingerprint(&[one, one]).differing(&fingerprint(&[two, two])).is_empty());
+        assert!(!fingerprint(&[one]).differing(&fingerprint(&[one, one])).is_empty());
     }
 
     #[test]

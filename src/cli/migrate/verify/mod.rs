@@ -14,7 +14,7 @@ use fingerprint::Fingerprint;
 use serde_json::json;
 
 use super::destination::{Destination, types_of};
-use super::initial_copy::ahead;
+use super::initial_copy::prefetch;
 use super::source::{Head, SourceArgs, problem};
 use crate::cli::call_error::CallError;
 use crate::cli::connection::ConnectionArgs;
@@ -88,11 +88,11 @@ async fn read(
     sides: &Sides<'_>,
     is_source: bool,
     head: &Head,
-    patience: Duration,
+    retry_timeout: Duration,
     mut sample: Option<&mut Sample>,
 ) -> Result<Fingerprint, Failure> {
     let side = if is_source { sides.source } else { sides.here };
-    let mut pages = ahead(side.export(&head.token, &types_of(&head.schema)?, None).or_later(), patience);
+    let mut pages = prefetch(side.export(&head.token, &types_of(&head.schema)?, None).or_later(), retry_timeout);
     let mut fingerprint = Fingerprint::new();
     let bar = progress(None);
     let name = if is_source { "there" } else { "here" };

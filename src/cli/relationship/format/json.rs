@@ -119,7 +119,8 @@ impl<R: BufRead> JsonRecords<R> {
             if let (b']', false, Some(around)) = (byte, in_comment, self.around)
                 && around.open == self.open
             {
-                (self.around, self.ending) = (None, around.depth);
+                self.ending = around.depth;
+                self.around = None;
                 self.end_objects()?;
             }
         }

@@ -76,7 +76,7 @@ struct ShadowAnswer {
 }
 
 impl ShadowAnswer {
-    fn of(pair: Option<&CheckBulkPermissionsPair>) -> Self {
+    fn from_pair(pair: Option<&CheckBulkPermissionsPair>) -> Self {
         match pair.and_then(|pair| pair.response.as_ref()) {
             Some(Answer::Item(item)) => {
                 let answer = decision(item.permissionship(), item.partial_caveat_info.as_ref());
@@ -117,8 +117,8 @@ pub(super) fn print(
     line: Option<u64>,
     as_json: bool,
 ) -> Result<(), Failure> {
-    let now = ShadowAnswer::of(difference.answered.as_ref());
-    let then = ShadowAnswer::of(difference.tried.as_ref());
+    let now = ShadowAnswer::from_pair(difference.answered.as_ref());
+    let then = ShadowAnswer::from_pair(difference.tried.as_ref());
     let would = would_text(difference.would());
     let check = question(difference);
     if as_json {

@@ -1,4 +1,5 @@
 //! `quorate schema shadow`: tries another schema on a share of the live checks, or on checks from a file.
+//! Also has what its commands share: the format of a shadow, the connections to all members, and the other schema.
 
 use std::path::Path;
 use std::time::Duration;
@@ -167,11 +168,11 @@ impl ShadowNodes {
         let (first, others) = tokio::join!(first, join_all(others));
         let mut answers: Vec<_> = std::iter::once(first).chain(others).collect();
         answers.sort_by_key(|(node_id, _)| *node_id);
-        let tell = |(node_id, answer): (u64, Result<T, Failure>)| {
+        let print_result = |(node_id, answer): (u64, Result<T, Failure>)| {
             let answer = answer.map_err(|failure| note(format_args!("node {node_id}: {}", failure.message())));
             (node_id, answer.ok())
         };
-        answers.into_iter().map(tell).collect()
+        answers.into_iter().map(print_result).collect()
     }
 }
 

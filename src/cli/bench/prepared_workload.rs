@@ -1,0 +1,76 @@
+//! What is to be prepared for a run, what a target is then asked, and by which client.
+
+use std::sync::Arc;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::dataset::Dataset;
+use super::dataset_import::ImportResult;
+use super::load_generator::LoadLevel;
+use super::operation::Operation;
+use super::operation_sequence::{NewRelationships, OperationCycle, OperationSequence, ReadYourWrites, WriteMethod};
+use super::workload::{Workload, WorkloadArgs};
+use super::{BenchArgs, ReadConsistency};
+use crate::wire::authzed::v1::consistency::Requirement;
+
+/// What is to be prepared.
+pub(super) struct WorkloadSpec<'a> {
+    pub(super) dataset: &'a Dataset,
+    pub(super) workload: Workload,
+    pub(super) args: &'a WorkloadArgs,
+    pub(super) lag: ReadConsistency,
+    pub(super) zookie: Option<&'a str>,
+    pub(super) seed: u64,
+    pub(super) loads: bool,
+}
+
+/// What a target is asked, ready to be sent.
+pub(super) struct PreparedWorkload {
+    pub(super) operations: Arc<[Operation]>,
+    pub(super) by: WriteMethod,
+    /// How a client that reads its own writes begins.
+    pub(super) zookie: Requirement,
+    pub(super) loaded: Option<ImportResult>,
+}
+
+impl PreparedWorkload {
+    /// What each client does.
+    pub(super) fn scripts(&self, args: &BenchArgs, load: LoadLevel, run: &str) -> Vec<OperationSequence> {
+        let clients = load.clients();
+        let items = args.what.items(args.workload);
+        let share = args.what.write_share();
+        let script = |client: usize| {
+            let name = format!("{run}-{client}");
+            let random = || StdRng::seed_from_u64(args.seed.wrapping_add(client as u64));
+            let turn = || OperationCycle::new(self.operations.clone(), client, clients);
+            match args.workload {
+                Workload::Write | Workload::Import => {
+                    OperationSequence::Writes(NewRelationships::new(self.by, name, items))
+                }
+                Workload::ReadYourWrites => {
+                    OperationSequence::Own(Box::new(ReadYourWrites::new(name, share, self.zookie.clone(), random())))
+                }
+                Workload::Mix => OperationSequence::Mixed {
+                    turn: turn(),
+                    writes: NewRelationships::new(self.by, name, 1),
+                    share,
+                    random: Box::new(random()),
+                },
+                Workload::Empty
+                | Workload::Flat
+                | Workload::Negative
+                | Workload::NestedGroups
+                | Workload::ArrowChain
+                | Workload::FanOut
+                | Workload::SetAlgebra
+                | Workload::CacheHot
+                | Workload::CacheCold
+                | Workload::LookupResources
+                | Workload::LookupSubjects
+                | Workload::BulkCheck => OperationSequence::Prepared(turn()),
+            }
+        };
+        (0..clients).map(script).collect()
+    }
+}
