@@ -2,10 +2,11 @@
 //! Also advises on a node's data folder that belongs to another user.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::{fs, io};
+
+use quorate_io::atomic_file::{self, Access, Durability};
 
 const OWNER_ONLY: u32 = 0o600;
 
@@ -27,10 +28,7 @@ pub(super) fn create(path: &Path) -> io::Result<File> {
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
-    let mut file = create(Path::new(&fresh))?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    fs::rename(&fresh, path)
+    atomic_file::replace(path, Path::new(&fresh), bytes, Access::OwnerOnly, Durability::Content)
 }
 
 // The owner of a node's data folder: whoever works on it as root leaves files that the node may not be able to use, since

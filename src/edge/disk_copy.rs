@@ -18,6 +18,7 @@ use prost::Message as _;
 use quorate_convert::{from_suspension_update, from_tuple};
 use quorate_core::model::{SuspensionUpdate, limits};
 use quorate_core::schema::Question;
+use quorate_io::atomic_file::{self, Access, AtomicFile, Durability};
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowResponse, FollowedRelationships, FollowedSchema, Following, Loaded};
 
@@ -141,18 +142,13 @@ impl DiskCopy {
             };
         };
         let as_of = as_of.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let _ = fs::remove_file(&unfinished);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&unfinished)?;
-        writeln!(file, "{lineage} {index} {as_of} {}", max_staleness.as_millis())?;
-        file.sync_all()?;
-        fs::rename(unfinished, place)
+        let line = format!("{lineage} {index} {as_of} {}\n", max_staleness.as_millis());
+        atomic_file::replace(&place, &unfinished, line.as_bytes(), Access::OwnerOnly, Durability::Content)
     }
 
     /// Replaces the copy by one of `state`.
     pub(crate) fn write(&self, head: &CopyHeader<'_>, state: &State) -> io::Result<()> {
-        let unfinished = self.path.join(UNFINISHED);
-        let _ = fs::remove_file(&unfinished);
-        let file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&unfinished)?;
+        let file = AtomicFile::create(&self.path.join(UNFINISHED), Access::OwnerOnly)?;
         let mut writer = Hashed { inner: BufWriter::with_capacity(1 << 20, file), hash: blake3::Hasher::new() };
         writer.put(head.text().as_bytes())?;
         let lineage = state.zookie.lineage;
@@ -188,8 +184,8 @@ impl DiskCopy {
         writer.put(&[])?;
         let hash = writer.hash.finalize();
         writer.inner.write_all(hash.as_bytes())?;
-        writer.inner.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-        fs::rename(unfinished, self.path.join(COPY))
+        let file = writer.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.commit(&self.path.join(COPY), Durability::Content)
     }
 }
 

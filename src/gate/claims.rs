@@ -53,7 +53,8 @@ impl Tokens {
             (Trust::Gateway, _) => Source::Gateway,
             (Trust::Verify, _) if settings.discovery => {
                 let address = IssuerAddress::new(settings.issuer.as_deref().unwrap_or_default(), None);
-                Source::Issuer(IssuerKeys::new(address.map_err(|problem| wrong(None, problem))?))
+                let address = address.map_err(|error| wrong(None, error.to_string()))?;
+                Source::Issuer(IssuerKeys::new(address.with_proxy(settings.proxy.clone())))
             }
             (Trust::Verify, Some(keys)) if keys.to_string_lossy().contains("://") => {
                 let message = format!(

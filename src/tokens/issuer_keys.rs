@@ -11,6 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_io::atomic_file::{self, Access, Durability};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -147,7 +148,7 @@ impl IssuerKeys {
             runtime.spawn(async move {
                 if let Err(error) = own.fetch().await {
                     let issuer = &own.address.issuer;
-let usable = own.current(now_s()).is_some();
+                    let usable = own.current(now_s()).is_some();
                     tracing::event!(target: LOG_TARGET, Level::WARN, %issuer, %error, has_earlier_keys = usable, "cannot fetch the keys of an issuer");
                 }
                 own.is_fetching.send_replace(false);
@@ -185,10 +186,8 @@ fn save(file: &Path, saved: &Saved) -> std::io::Result<()> {
     static SAVING: Mutex<()> = Mutex::new(());
     let _alone = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    let partial = file.with_extension("tmp");
-    std::fs::write(&partial, serde_json::to_vec(saved)?)?;
-    std::fs::File::open(&partial)?.sync_all()?;
-    std::fs::rename(partial, file)
+    let bytes = serde_json::to_vec(saved)?;
+    atomic_file::replace(file, &file.with_extension("tmp"), &bytes, Access::Umask, Durability::Content)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ mod verify;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use discovery::IssuerAddress;
+pub use discovery::{IssuerAddress, IssuerAddressError};
 pub use expiring_body::ExpiringBody;
 pub use issuer_keys::{ISSUER_KEYS_FOLDER, IssuerKeys};
 pub use keys::{Keys, KeysError};

@@ -87,8 +87,8 @@ pub fn verify_token(
     keys: &Keys,
     settings: &JwtSettings,
     now_s: u64,
-) -> Result<(Map<String, Value>, u64), String> {
-    let claims = claims(token, Some(keys), settings, now_s).map_err(|fault| fault.to_string())?;
+) -> Result<(Map<String, Value>, u64), TokenFault> {
+    let claims = claims(token, Some(keys), settings, now_s)?;
     let expires_s = claims.get("exp").and_then(Value::as_f64).unwrap_or_default().ceil() as u64;
     Ok((claims, expires_s.saturating_add(LEEWAY_S)))
 }

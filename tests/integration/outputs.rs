@@ -306,6 +306,47 @@ async fn webhooks_and_files_are_told_once_whoever_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_is_reached_through_a_proxy_only_if_the_flag_says_so() {
+    /// Accepts every delivery, as a webhook or as a proxy in front of it.
+    async fn receiver() -> (String, Arc<Mutex<Hook>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("http://{}", listener.local_addr().expect("bound"));
+        let hook = Arc::new(Mutex::new(Hook::default()));
+        let shared = Arc::clone(&hook);
+        tokio::spawn(async move {
+            loop {
+                let mut stream = BufReader::new(listener.accept().await.expect("it listens").0);
+                while answer(&mut stream, &shared, &Mood::Good).await {}
+            }
+        });
+        (url, hook)
+    }
+    let was_reached =
+        |hook: &Mutex<Hook>| !std::mem::take(&mut *hook.lock().expect("nobody panics with it")).deliveries.is_empty();
+    let bench = Bench::new().await;
+    bench.write("search.toml", "name = \"search\"");
+    bench.cluster.client(0).write([touch("document:a#viewer@user:tom")]).await.expect("valid");
+    let (to, webhook) = receiver().await;
+    let (named_url, named) = receiver().await;
+    let (variable_url, of_variable) = receiver().await;
+    for (flag, expected) in [
+        (None, [true, false, false]),
+        (Some(named_url.as_str()), [false, true, false]),
+        (Some("environment"), [false, false, true]),
+    ] {
+        let mut command = bench.command("run", "search.toml", &to, &["--once"]);
+        command.args(flag.into_iter().flat_map(|proxy| ["--proxy", proxy]));
+        command.env("HTTP_PROXY", &variable_url).env_remove("NO_PROXY").env_remove("no_proxy");
+        let ran = run_command(command, SETTLE_LIMIT).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert_eq!([&*webhook, &*named, &*of_variable].map(was_reached), expected, "{flag:?}");
+        std::fs::remove_file(bench.path("search.toml.position")).expect("the output has a position");
+    }
+    let ran = run_command(bench.command("check", "search.toml", "http://127.0.0.1:80800/", &[]), SETTLE_LIMIT).await;
+    assert!(ran.code != Some(0) && ran.err.contains("from 1 to 65535"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_output_begins_anew_where_history_was_given_up() {
     const KEPT: u64 = 40;
     let bench = Bench::with(Settings { history: Some((1_000, KEPT)), ..Settings::default() }).await;

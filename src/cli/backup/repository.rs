@@ -18,6 +18,8 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use quorate_io::atomic_file::{self, Access, Durability};
+
 use super::manifest::{self, Manifest};
 use super::object::{IncomingFile, failed, read_checked, sync_folder};
 use crate::cli::failure::Failure;
@@ -278,13 +280,8 @@ fn names(folder: &Path) -> Result<Vec<String>, Failure> {
 /// Writes a file under a temporary name and renames it, so that it never exists incompletely.
 fn write_durably(path: &Path, text: &str) -> Result<(), Failure> {
     let beside = path.with_extension("new");
-    let write = || {
-        let mut file = File::create(&beside)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, path)
-    };
-    write().map_err(failed("write", path))?;
+    atomic_file::replace(path, &beside, text.as_bytes(), Access::Umask, Durability::Content)
+        .map_err(failed("write", path))?;
     path.parent().map_or(Ok(()), sync_folder)
 }
 

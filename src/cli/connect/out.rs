@@ -16,6 +16,7 @@ use quorate_connect::out::{
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
 };
 use quorate_connect::postgres::{Address, judge, schema_name};
+use quorate_io::Proxy;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -368,6 +369,9 @@ pub(super) struct TargetArgs {
     /// File that stores the position of a webhook [default: FILE.position]
     #[arg(long, value_name = "FILE", help_heading = "Target")]
     position: Option<PathBuf>,
+    /// Proxy for a webhook: http://HOST:PORT, or `environment` for HTTPS_PROXY, HTTP_PROXY and NO_PROXY [default: none]
+    #[arg(long, value_name = "PROXY", help_heading = "Target")]
+    proxy: Option<String>,
 }
 
 impl TargetArgs {
@@ -398,7 +402,10 @@ impl TargetArgs {
                 Failure::usage("the secret of the webhook is shorter than 16 bytes, or not in base64 behind whsec_")
             })?;
             let position = self.position.clone().unwrap_or_else(|| with_ending(&self.outline, ".position"));
-            return Ok(Some(OutputTarget::Hook { url, secret, position }));
+            // Not parsed by clap, whose message would repeat a password.
+            let proxy = self.proxy.as_deref().map(str::parse::<Proxy>).transpose();
+            let proxy = proxy.map_err(|error| Failure::usage(format!("--proxy: {error}")))?;
+            return Ok(Some(OutputTarget::Hook { url, proxy, secret, position }));
         }
         if to == "-" {
             return Err(Failure::usage(

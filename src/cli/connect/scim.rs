@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_connect::cluster_api::{ClusterError, ClusterResult};
 use quorate_connect::mapping::ScimSettings;
 use quorate_connect::scim::{BearerTokens, RevocationApi, ScimEndpoint};
-use quorate_edge::{Certificate, TlsFiles};
+use quorate_io::{Certificate, TlsFiles};
 
 use super::source_args::host_name;
 use super::{ConnectorClient, explain};

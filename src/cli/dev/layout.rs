@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_io::atomic_file::{self, Access, Durability};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
@@ -178,8 +179,7 @@ impl Folder {
     pub(super) fn record(&self) -> Result<(), Failure> {
         let text = serde_json::to_vec(&self.layout).expect("two numbers are always JSON");
         let new = self.path.join(NEW_RECORD);
-        fs::write(&new, text)
-            .and_then(|()| fs::rename(&new, self.path.join(RECORD)))
+        atomic_file::replace(&self.path.join(RECORD), &new, &text, Access::Umask, Durability::Unsynced)
             .map_err(|error| Failure::new(format!("cannot write to {}: {error}", self.path.display())))
     }
 }

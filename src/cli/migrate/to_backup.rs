@@ -1,10 +1,10 @@
 //! `quorate migrate to-backup`: writes one state of the cluster to a file that `zed backup restore` reads.
 
-use std::fs;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_io::atomic_file::{Access, AtomicFile, Durability};
 use serde_json::json;
 
 use super::backoff::Backoff;
@@ -15,7 +15,6 @@ use super::zed_backup::BackupWriter;
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::duration::parse_timeout;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::file_permissions;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{print_answer, progress};
 use crate::schema::spicedb;
@@ -62,12 +61,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ToBackupArgs) -> Resu
         }
         written = write(connection, &args, &part) => written,
     };
-    let Ok((count, token)) = written else {
-        // Ignore errors: an incomplete file is useless anyway.
-        let _ = fs::remove_file(&part);
-        return written.map(|_| Exit::Failed);
-    };
-    fs::rename(&part, path).map_err(|error| problem(path, &error))?;
+    let (count, token) = written?;
     print_answer(
         connection.json,
         json!({ "relationships": count, "zookie": token }),
@@ -108,13 +102,13 @@ async fn begin(cluster: &Source, retry_timeout: Duration) -> Result<(Head, Pages
     Err(Failure::new("the schema kept changing while the backup started").hint("try again"))
 }
 
-/// Writes `part`, and flushes it. Returns the number of relationships, and the token of their state.
+/// Writes the backup under the temporary name `part`, and renames it. Returns the number of relationships, and the token of their state.
 async fn write(connection: &ConnectionArgs, args: &ToBackupArgs, part: &Path) -> Result<(u64, String), Failure> {
     let cluster = Destination::open(connection, args.patience)?;
     let (head, pages) = begin(cluster.reader(), args.patience).await?;
     let schema = spicedb::portable(&head.schema)
         .map_err(|error| Failure::new(format!("the schema cannot go into a backup for SpiceDB: {error}")))?;
-    let file = file_permissions::create(part).map_err(|error| problem(part, &error))?;
+    let file = AtomicFile::create(part, Access::OwnerOnly).map_err(|error| problem(part, &error))?;
     let failed = |error: apache_avro::Error| problem(part, &error);
     let mut backup = BackupWriter::new(BufWriter::new(file), &schema, &head.token).map_err(failed)?;
     let mut pages = prefetch(pages, args.patience);
@@ -130,6 +124,6 @@ async fn write(connection: &ConnectionArgs, args: &ToBackupArgs, part: &Path) ->
     bar.finish_and_clear();
     let file = backup.finish().map_err(failed)?;
     let file = file.into_inner().map_err(|error| problem(part, &error))?;
-    file.sync_all().map_err(|error| problem(part, &error))?;
+    file.commit(&args.file, Durability::Content).map_err(|error| problem(&args.file, &error))?;
     Ok((count, head.token))
 }

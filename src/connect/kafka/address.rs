@@ -3,7 +3,9 @@
 
 use std::fmt;
 
-use crate::tls::{AddressError, TlsMode, TlsOptions, decode, is_here};
+use quorate_io::is_loopback;
+
+use crate::tls::{AddressError, TlsMode, TlsOptions, decode};
 
 /// Brokers, and how to reach them.
 #[derive(Clone, PartialEq, Eq)]
@@ -67,7 +69,7 @@ impl Address {
             if host.is_empty() || port.parse::<u16>().is_err() {
                 return Err(AddressError(format!("{broker:?} is not a broker; {FORM}")));
             }
-            all_here &= is_here(host.trim_start_matches('[').trim_end_matches(']'));
+            all_here &= is_loopback(host);
             brokers.push(format!("{host}:{port}"));
         }
         let mut options = TlsOptions::default();

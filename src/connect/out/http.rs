@@ -1,35 +1,23 @@
-//! An HTTP/1.1 client for POST requests to one address, with TLS if the address requires it. Keeps the connection for
-//! the next request.
+//! The address of a webhook, and the POST requests to it, with their limits of time and size.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
-use http::{HeaderMap, Request, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use quorate_io::{HttpClient, HttpUrl, HttpUrlError, Proxy, client_config};
 
-use crate::tls::client_config;
+use crate::tls::CA_HINT;
 
 /// The time limit for a connection and a whole exchange on it.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The most bytes read of a response.
-const ANSWER_BYTES: usize = 64 << 10;
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The rest of a longer response is not read.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// The address of POST requests.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Url {
-    uri: Uri,
-    host: String,
-    port: u16,
-    is_encrypted: bool,
-}
+/// The address of a webhook.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Url(HttpUrl);
 
 /// Why a text is not a valid address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -46,11 +34,11 @@ pub(super) struct HttpResponse {
     pub(super) text: String,
 }
 
-/// The client for one address.
-pub(super) struct HttpClient {
-    url: Url,
-    tls: Option<TlsConnector>,
-    open: Option<SendRequest<Full<Bytes>>>,
+/// The client for one webhook.
+pub(super) struct WebhookClient {
+    client: HttpClient,
+    /// Whether the last exchange may have left its connection open.
+    may_reuse_connection: bool,
 }
 
 impl Url {
@@ -63,87 +51,57 @@ impl Url {
     /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         const FORM: &str = "write it as https://host/path";
-        let uri: Uri = text.parse().map_err(|error| UrlError(format!("this is not an address: {error}; {FORM}")))?;
-        let is_encrypted = uri.scheme_str() == Some("https");
-        let authority = uri.authority().ok_or_else(|| UrlError(FORM.to_owned()))?;
-        if authority.as_str().contains('@') {
-            const SECRET: &str = "others can read a password in the address; deliveries are signed instead";
-            return Err(UrlError(SECRET.to_owned()));
-        }
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
-        let port = authority.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
-        Ok(Self { uri, host, port, is_encrypted })
+        text.parse::<HttpUrl>().map(Self).map_err(|error| {
+            UrlError(match error {
+                HttpUrlError::Syntax(_) | HttpUrlError::Port => format!("{error}; {FORM}"),
+                HttpUrlError::NotHttp => FORM.to_owned(),
+                HttpUrlError::Credentials => format!("{error}; deliveries are signed instead"),
+            })
+        })
     }
 }
 
 /// Omits the query, which may contain a secret.
 impl std::fmt::Display for Url {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let scheme = if self.is_encrypted { "https" } else { "http" };
-        write!(f, "{scheme}://{}:{}{}", self.host, self.port, self.uri.path())
+        write!(f, "{}", self.0)
     }
 }
 
-impl std::fmt::Debug for Url {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{self}")
-    }
-}
-
-impl HttpClient {
-    pub(super) fn new(url: &Url) -> Result<Self, String> {
-        let tls = url.is_encrypted.then(|| client_config(None, None)).transpose()?;
-        let tls = tls.map(|config| TlsConnector::from(Arc::new(config)));
-        Ok(Self { url: url.clone(), tls, open: None })
+impl WebhookClient {
+    pub(super) fn new(Url(url): &Url, proxy: Option<&Proxy>) -> Result<Self, String> {
+        let tls = url.is_encrypted().then(|| client_config(None, None, CA_HINT)).transpose();
+        let tls = tls.map_err(|error| error.to_string())?;
+        let client = HttpClient::new(url.clone(), tls, proxy).map_err(|error| error.to_string())?;
+        Ok(Self { client, may_reuse_connection: false })
     }
 
     /// Posts a document. An error says why there was no response; the document may have arrived nevertheless.
     pub(super) async fn post(&mut self, headers: &HeaderMap, body: &Bytes) -> Result<HttpResponse, String> {
-        if let Some(kept) = self.open.take().filter(|kept| !kept.is_closed()) {
-            // The server may have just closed it. Every request can be sent twice.
-            if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, self.exchange(kept, headers, body)).await {
-                return Ok(answer);
-            }
+        let mut outcome = self.exchange(headers, body).await;
+        // The server may have just closed the kept connection. Every request can be sent twice.
+        if outcome.is_err() && self.may_reuse_connection {
+            outcome = self.exchange(headers, body).await;
         }
-        let whole = async {
-            let fresh = self.connect().await?;
-            self.exchange(fresh, headers, body).await
-        };
-        let answered = tokio::time::timeout(PATIENCE, whole).await;
-        answered.unwrap_or_else(|_| Err(format!("no answer within {} seconds", PATIENCE.as_secs())))
+        self.may_reuse_connection = outcome.is_ok();
+        outcome
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
-        let Url { host, port, .. } = &self.url;
-        let tcp = TcpStream::connect((host.as_str(), *port)).await.map_err(|error| error.to_string())?;
-        tcp.set_nodelay(true).map_err(|error| error.to_string())?;
-        let Some(tls) = &self.tls else { return speak(tcp).await };
-        let server = ServerName::try_from(host.clone()).map_err(|_| format!("{host:?} is not the name of a host"))?;
-        speak(tls.connect(server, tcp).await.map_err(|error| error.to_string())?).await
-    }
-
-    async fn exchange(
-        &mut self,
-        mut connection: SendRequest<Full<Bytes>>,
-        headers: &HeaderMap,
-        body: &Bytes,
-    ) -> Result<HttpResponse, String> {
-        let path = self.url.uri.path_and_query().map_or("/", |path| path.as_str());
-        let authority = self.url.uri.authority().map_or("", |authority| authority.as_str());
-        let mut request = Request::post(path).header(HOST, authority).header(CONTENT_TYPE, "application/json");
-        request = request.header(USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")));
-        let mut request = request.body(Full::new(body.clone())).map_err(|error| error.to_string())?;
+    async fn exchange(&self, headers: &HeaderMap, body: &Bytes) -> Result<HttpResponse, String> {
+        let mut request = Request::new(body.clone());
+        *request.method_mut() = Method::POST;
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         request.headers_mut().extend(headers.clone());
-        connection.ready().await.map_err(|error| error.to_string())?;
-        let (head, answer) = connection.send_request(request).await.map_err(|error| error.to_string())?.into_parts();
-        let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        // A longer response is valid, too, but then the connection is not kept.
-        let text = Limited::new(answer, ANSWER_BYTES).collect().await.map(|body| body.to_bytes());
-        if text.is_ok() {
-            self.open = Some(connection);
-        }
-        let text = shown(&text.unwrap_or_default());
-        Ok(HttpResponse { status: head.status, retry_after: retry_after.map(Duration::from_secs), text })
+        let exchange = async {
+            let (head, body) = self.client.send(request).await.map_err(|error| error.to_string())?.into_parts();
+            let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+            // A longer response is valid, too, but then the connection is not kept.
+            let text = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map(|body| body.to_bytes());
+            let text = shown(&text.unwrap_or_default());
+            Ok(HttpResponse { status: head.status, retry_after: retry_after.map(Duration::from_secs), text })
+        };
+        let outcome = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
+        outcome.unwrap_or_else(|_| Err(format!("no answer within {} seconds", EXCHANGE_TIMEOUT.as_secs())))
     }
 }
 
@@ -152,15 +110,6 @@ fn shown(text: &[u8]) -> String {
     let plain = |c: char| if c.is_control() { ' ' } else { c };
     let line: String = String::from_utf8_lossy(text).chars().map(plain).collect();
     line.trim().chars().take(200).collect()
-}
-
-async fn speak(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<SendRequest<Full<Bytes>>, String> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    // The sender of a request receives its errors.
-    tokio::spawn(async move { connection.await.ok() });
-    Ok(sender)
 }
 
 #[cfg(test)]
@@ -178,13 +127,16 @@ mod tests {
         for (text, shown) in [
             ("https://hooks.internal/quorate?token=abc", "https://hooks.internal:443/quorate"),
             ("http://127.0.0.1:8080", "http://127.0.0.1:8080/"),
-            ("http://[::1]:8080/a", "http://::1:8080/a"),
+            ("http://[::1]:8080/a", "http://[::1]:8080/a"),
         ] {
             assert_eq!(Url::parse(text).expect(text).to_string(), shown);
         }
-        for (text, said) in
-            [("https://a:secret@host/", "signed"), ("https://", "https://host/path"), ("/a", "https://")]
-        {
+        for (text, said) in [
+            ("https://a:secret@host/", "signed"),
+            ("https://", "https://host/path"),
+            ("/a", "https://"),
+            ("http://127.0.0.1:80800/", "65535"),
+        ] {
             let error = Url::parse(text).expect_err(text).to_string();
             assert!(error.contains(said) && !error.contains("secret@"), "{text}: {error}");
         }

@@ -21,6 +21,7 @@ mod webhook;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_io::Proxy;
 use tokio_util::sync::CancellationToken;
 
 use self::change_stream::{OutputRun, follow};
@@ -55,6 +56,8 @@ pub enum OutputTarget {
     Hook {
         /// Its address.
         url: Url,
+        /// The proxy for the deliveries.
+        proxy: Option<Proxy>,
         /// Signs the deliveries.
         secret: Secret,
         /// The file with the position.
@@ -148,9 +151,10 @@ impl OutputConnector {
                 follow(store, changes, &mut rows, run).await?;
                 rows.leave().await;
             }
-            OutputTarget::Hook { url, secret, position } => {
+            OutputTarget::Hook { url, proxy, secret, position } => {
+                let proxy = proxy.as_ref();
                 let settings = changes.settings();
-                let opening = WebhookOptions { name, url, secret, position, show: self.show, settings };
+                let opening = WebhookOptions { name, url, proxy, secret, position, show: self.show, settings };
                 follow(store, changes, &mut Webhook::open(opening, run.metrics)?, run).await?;
             }
             OutputTarget::Lines(file) => {

@@ -2,10 +2,11 @@
 //! only one process uses at a time.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_io::atomic_file::{self, Access, Durability};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -74,17 +75,8 @@ impl PositionFile {
     pub(super) fn put(&self, value: &impl Serialize) -> Result<(), ConnectorError> {
         let unfinished = beside(&self.path, ".unfinished");
         let text = serde_json::to_vec(value).expect("numbers and texts have a JSON");
-        let written = || -> io::Result<()> {
-            let mut options = OpenOptions::new();
-            let mut file = options.write(true).create(true).truncate(true).mode(OWNER_ONLY).open(&unfinished)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &self.path)?;
-            // Otherwise, a crash of the machine may restore the old file.
-            let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-        };
-        written().map_err(unusable(&self.path))
+        atomic_file::replace(&self.path, &unfinished, &text, Access::OwnerOnly, Durability::ContentAndName)
+            .map_err(unusable(&self.path))
     }
 }
 

@@ -10,11 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::Bytes;
+use quorate_io::Proxy;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 use super::change_stream::{Target, TargetEvent};
-use super::http::{HttpClient, HttpResponse, Url};
+use super::http::{HttpResponse, Url, WebhookClient};
 use super::journal::{Journal, JournalPosition, RelationshipFormat};
 use super::json_lines::{before, since};
 use super::metrics::Metrics;
@@ -83,7 +84,7 @@ struct PendingDelivery {
 pub(super) struct Webhook<'m> {
     name: String,
     secret: Secret,
-    way: HttpClient,
+    client: WebhookClient,
     keep: PositionFile,
     queue: Journal,
     queue_path: PathBuf,
@@ -99,6 +100,7 @@ pub(super) struct Webhook<'m> {
 pub(super) struct WebhookOptions<'o> {
     pub(super) name: &'o str,
     pub(super) url: &'o Url,
+    pub(super) proxy: Option<&'o Proxy>,
     pub(super) secret: &'o Secret,
     pub(super) position: &'o Path,
     pub(super) show: RelationshipFormat,
@@ -107,8 +109,8 @@ pub(super) struct WebhookOptions<'o> {
 
 impl<'m> Webhook<'m> {
     pub(super) fn open(opening: WebhookOptions<'_>, metrics: &'m Metrics) -> Result<Self, ConnectorError> {
-        let WebhookOptions { name, url, secret, position, show, settings } = opening;
-        let way = HttpClient::new(url).map_err(ConnectorError::Setup)?;
+        let WebhookOptions { name, url, proxy, secret, position, show, settings } = opening;
+        let client = WebhookClient::new(url, proxy).map_err(ConnectorError::Setup)?;
         let (keep, record) = PositionFile::take::<Record>(position)?;
         let queue_path = beside(position, ".queue");
         let mut queue = Journal::open(&queue_path, OWNER_ONLY, show, EVENT_UPDATES).map_err(unusable(&queue_path))?;
@@ -124,7 +126,7 @@ impl<'m> Webhook<'m> {
         Ok(Self {
             name,
             secret,
-            way,
+            client,
             keep,
             queue,
             queue_path,
@@ -185,7 +187,7 @@ impl<'m> Webhook<'m> {
             headers.insert(HeaderName::from_static(name), value);
         }
         let HttpResponse { status, retry_after, text } = self
-            .way
+            .client
             .post(&headers, &body)
             .await
             .map_err(|why| ConnectorError::Later(format!("the webhook does not respond: {why}")))?;

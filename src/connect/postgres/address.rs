@@ -4,7 +4,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::tls::{AddressError, TlsMode, TlsOptions, decode, is_here};
+use quorate_io::is_loopback;
+
+use crate::tls::{AddressError, TlsMode, TlsOptions, decode};
 
 /// A database, and how to reach it.
 #[derive(Clone, PartialEq, Eq)]
@@ -79,7 +81,7 @@ impl Address {
         };
         let stays_here = match &host {
             Host::Folder(_) => true,
-            Host::Name(name) => is_here(name),
+            Host::Name(name) => is_loopback(name),
         };
         let tls = options.tls(stays_here)?;
         let database = if database.is_empty() { user.clone() } else { database };

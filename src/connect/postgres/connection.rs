@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_io::client_config;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -13,7 +14,7 @@ use super::address::{Address, Host};
 use super::scram;
 use super::scram::Scram;
 use super::statement::identifier;
-use crate::tls::{TlsMode, client_config};
+use crate::tls::{CA_HINT, TlsMode};
 
 /// PostgreSQL's own limit of a message.
 const MAX_MESSAGE: usize = 1 << 30;
@@ -277,7 +278,8 @@ async fn stream(address: &Address) -> Result<Box<dyn Stream>, ConnectError> {
         return Err(ConnectError::Setup(said));
     }
     let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-    let config = client_config(ca.as_deref(), client).map_err(ConnectError::Setup)?;
+    let config =
+        client_config(ca.as_deref(), client, CA_HINT).map_err(|error| ConnectError::Setup(error.to_string()))?;
     let server = ServerName::try_from(name.clone())
         .map_err(|_| ConnectError::Setup(format!("{name:?} is not the name of a host")))?;
     Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(server, tcp).await?))

@@ -12,17 +12,16 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::Full;
 use jiff::Timestamp;
 use quorate_core::text_encoding;
-use quorate_edge::{Certificate, EdgeListener};
+use quorate_io::{Certificate, HttpListener, fingerprint};
 use quorate_wire::quorate::v1::ListSourcesRequest;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::connector::Job;
-use super::forward::{Peer, fingerprint};
+use super::forward::{NoResponse, Peer};
 use super::leavers::RevocationApi;
 use super::message::{ScimError, ScimRequest, ScimResponse};
 use super::position::ScimPosition;
@@ -43,9 +42,8 @@ const BODY_TIME: Duration = Duration::from_secs(30);
 /// How long a request waits for a connector to hold the source, and the time between two attempts.
 const TAKEOVER: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long an attempt that has begun may take beyond that, and how long a connection to another connector.
+/// How long an attempt that has begun may take beyond that.
 const LAST_ANSWER: Duration = Duration::from_secs(30);
-const CONNECTING: Duration = Duration::from_secs(1);
 /// The time between two readings of the token and the certificate.
 const RELOAD: Duration = Duration::from_secs(10);
 const SHORTEST_TOKEN: usize = 32;
@@ -125,14 +123,6 @@ pub(super) struct Server<C> {
     last_refusal: Mutex<Option<Timestamp>>,
 }
 
-/// Why an attempt gave no response.
-enum NoResponse {
-    /// Nobody got the request.
-    NotSent,
-    /// It may have taken effect.
-    Unknown,
-}
-
 impl<C: ConnectorApi + RevocationApi> Server<C> {
     pub(super) async fn open(
         endpoint: ScimEndpoint,
@@ -140,9 +130,9 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         claim: &SourceClaim,
         cluster: Arc<C>,
         jobs: mpsc::Sender<Job>,
-    ) -> Result<(Arc<Self>, EdgeListener), ConnectorError> {
+    ) -> Result<(Arc<Self>, HttpListener), ConnectorError> {
         let unusable = |error| ConnectorError::Setup(format!("cannot listen on {}: {error}", endpoint.listen));
-        let port = EdgeListener::open(endpoint.listen, endpoint.certificate.clone(), true).await.map_err(unusable)?;
+        let port = HttpListener::open(endpoint.listen, endpoint.certificate.clone(), true).await.map_err(unusable)?;
         let has_port = endpoint.advertise.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let address = if has_port {
             endpoint.advertise.clone()
@@ -193,7 +183,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     }
 
     /// Serves until `stop`, with the tokens and the certificate that are in their files.
-    pub(super) async fn serve(self: &Arc<Self>, port: EdgeListener, tell: EventListener<'_>, stop: &CancellationToken) {
+    pub(super) async fn serve(self: &Arc<Self>, port: HttpListener, tell: EventListener<'_>, stop: &CancellationToken) {
         let server = Arc::clone(self);
         let router = Router::new().fallback(move |request: Request<Body>| async move { server.respond(request).await });
         let reload = async {
@@ -293,13 +283,12 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     }
 
     async fn pass_on(&self, head: &Parts, request: &ScimRequest) -> Result<Response<Body>, NoResponse> {
-        let connect = async {
+        let holder = async {
             let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() }).await.ok()?;
             let source = listed.sources.into_iter().find(|source| source.held && source.holder != self.claim.holder)?;
-            let peer = ScimPosition::read(&source.position).peer.filter(|peer| peer.address != self.address)?;
-            tokio::time::timeout(CONNECTING, peer.connect()).await.ok()?.ok()
+            ScimPosition::read(&source.position).peer.filter(|peer| peer.address != self.address)
         };
-        let connection = connect.await.ok_or(NoResponse::NotSent)?;
+        let peer = holder.await.ok_or(NoResponse::NotSent)?;
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let mut passed =
             Request::builder().method(&head.method).uri(path).header(HOST, "connector").header(NEW_ID, &request.new_id);
@@ -307,13 +296,11 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             passed = head.headers.get_all(&name).iter().fold(passed, |passed, value| passed.header(&name, value));
         }
         let passed = if request.is_repeated { passed.header(REPEATED, "true") } else { passed };
-        let passed = passed.body(Full::new(request.body.clone())).map_err(|_| NoResponse::NotSent)?;
+        let passed = passed.body(request.body.clone()).map_err(|_| NoResponse::NotSent)?;
         let mut is_holder = self.is_holder.subscribe();
-        let response = tokio::select! {
-            response = connection.send(passed) => response.map_err(|_| NoResponse::Unknown)?,
-            // The other one is frozen, and can store nothing any more.
-            _ = is_holder.wait_for(|is_holder| *is_holder) => return Err(NoResponse::Unknown),
-        };
+        // If this connector has taken the source over, the peer is frozen, and can store nothing any more.
+        let taken_over = async { _ = is_holder.wait_for(|is_holder| *is_holder).await };
+        let response = peer.forward(passed, taken_over).await?;
         match response.headers().get(NOT_HELD) {
             None => Ok(response),
             Some(outcome) if outcome == "unsent" => Err(NoResponse::NotSent),

@@ -6,15 +6,12 @@ mod gateway_decider;
 mod health;
 mod key_use;
 mod keys;
-mod listener;
 mod metadata;
 mod pagination;
 mod permissions;
 mod recorder;
 mod routes;
 mod rule_warnings;
-mod tls;
 
-pub use listener::EdgeListener;
+pub use quorate_io::{Certificate, HttpListener as EdgeListener, TlsError, TlsFiles};
 pub use routes::{EdgeServices, serve};
-pub use tls::{Certificate, TlsError, TlsFiles};

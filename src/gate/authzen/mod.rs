@@ -12,10 +12,11 @@ mod search;
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use http::{HeaderValue, Response};
+pub use quorate_io::PublicAddress;
 use reply::{Refusal, Reply};
 pub use request::Actions;
 use request::Fields;
-pub use router::{CONFIGURATION, PublicAddress, description, router};
+pub use router::{CONFIGURATION, description, router};
 
 use crate::decide::{Decide, DecisionError, Freshness, QuestionContext};
 

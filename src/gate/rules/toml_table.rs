@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use http::HeaderName;
 use http::header::AUTHORIZATION;
+use quorate_io::Proxy;
 use quorate_tokens::{ALGORITHMS, JwtSettings, token_type};
 use serde_json::{Map, Number, Value};
 use toml::Spanned;
@@ -183,10 +184,12 @@ pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Re
     let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
     let algorithm = table.text("algorithm")?.map(known_algorithm).transpose()?;
     let discovery = table.flag("discovery")?.filter(|flag| flag.value);
+    let proxy = table.text("proxy")?.map(|proxy| discovery_proxy(&proxy, discovery.is_some())).transpose()?;
     let mut text = |name| Ok::<_, SpannedError>(table.text(name)?.map(|text| text.value));
     let settings = JwtSettings {
         keys: text("keys")?.map(PathBuf::from),
         discovery: discovery.is_some(),
+        proxy,
         issuer: text("issuer")?,
         audience: text("audience")?,
         header: header.unwrap_or(AUTHORIZATION),
@@ -194,12 +197,19 @@ pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Re
         algorithm,
         types: text("type")?.map_or_else(usual, |one| vec![token_type(&one)]),
     };
-    table.end("keys, discovery, issuer, audience, header, cookie, algorithm and type")?;
+    table.end("keys, discovery, proxy, issuer, audience, header, cookie, algorithm and type")?;
     let fits = settings.keys.is_none() && settings.issuer.is_some() && settings.audience.is_some();
     if let Some(flag) = discovery.filter(|_| !fits) {
         return Err(SpannedError::new(flag.at, DISCOVERY));
     }
     Ok(settings)
+}
+
+fn discovery_proxy(text: &Placed<String>, has_discovery: bool) -> Result<Proxy, SpannedError> {
+    if !has_discovery {
+        return Err(SpannedError::new(text.at, "`proxy` needs `discovery = true`"));
+    }
+    text.value.parse::<Proxy>().map_err(|error| SpannedError::new(text.at, error.to_string()))
 }
 
 fn known_algorithm(text: Placed<String>) -> Result<String, SpannedError> {

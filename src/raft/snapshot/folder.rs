@@ -6,7 +6,6 @@
 //! the received part of a snapshot from another node.
 
 use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +14,7 @@ use std::{fs, io};
 use openraft::storage::Snapshot as RaftSnapshot;
 use parking_lot::Mutex;
 use quorate_core::model::Revision;
+use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::{log_debug, log_warn};
 use quorate_storage::store::{CheckpointStore, FileEntry, StoreError};
 
@@ -226,15 +226,9 @@ fn read_meta(root: &Path, number: &str) -> io::Result<StoredSnapshot> {
 
 fn write_meta(root: &Path, kept: &StoredSnapshot) -> io::Result<()> {
     let temporary = root.join(format!("{}.tmp", folder_name(kept.number)));
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        file.write_all(&codec::encode(&(&kept.meta, kept.files.list())))?;
-        file.sync_all()?;
-        fs::rename(&temporary, root.join(meta_name(kept.number)))?;
-        File::open(root)?.sync_all()
-    };
-    // Best effort: start-up removes what is left over.
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    let bytes = codec::encode(&(&kept.meta, kept.files.list()));
+    let path = root.join(meta_name(kept.number));
+    atomic_file::replace(&path, &temporary, &bytes, Access::Umask, Durability::ContentAndName)
 }
 
 fn remove(path: &Path) -> io::Result<()> {

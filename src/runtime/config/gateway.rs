@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-use quorate_gate::authzen::PublicAddress;
+use quorate_io::PublicAddress;
 use serde::{Deserialize, Serialize};
 
 use super::listener_rules::parse_listen;

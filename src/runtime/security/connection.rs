@@ -5,10 +5,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use quorate_io::ServerStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
-use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::Protocol;
@@ -27,18 +26,12 @@ const READER_TIMEOUT: Duration = Duration::from_secs(120);
 /// An accepted connection.
 #[derive(Debug)]
 pub struct Connection {
-    io: Io,
+    io: ServerStream,
     place: ConnectionSlot,
     opening: Option<FirstRequestTimer>,
     received: u64,
     /// The timer that runs while nothing can be sent.
     stalled: Option<Pin<Box<Sleep>>>,
-}
-
-#[derive(Debug)]
-pub(super) enum Io {
-    Plain(TcpStream),
-    Secure(Box<TlsStream<TcpStream>>),
 }
 
 /// The time until the first request.
@@ -49,7 +42,7 @@ struct FirstRequestTimer {
 }
 
 impl Connection {
-    pub(super) fn new(io: Io, place: ConnectionSlot, protocol: Protocol) -> Self {
+    pub(super) fn new(io: ServerStream, place: ConnectionSlot, protocol: Protocol) -> Self {
         let patience = match protocol {
             Protocol::Http2 => FIRST_CALL_TIMEOUT,
             Protocol::Http1 => FIRST_PAGE_TIMEOUT,
@@ -109,10 +102,7 @@ impl AsyncRead for Connection {
         let this = self.get_mut();
         this.check(context)?;
         let before = into.filled().len();
-        let read = match &mut this.io {
-            Io::Plain(io) => Pin::new(io).poll_read(context, into),
-            Io::Secure(io) => Pin::new(io).poll_read(context, into),
-        };
+        let read = Pin::new(&mut this.io).poll_read(context, into);
         if read.is_ready() {
             this.received = this.received.saturating_add((into.filled().len() - before) as u64);
             return read;
@@ -125,10 +115,7 @@ impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.check(context)?;
-        let wrote = match &mut this.io {
-            Io::Plain(io) => Pin::new(io).poll_write(context, bytes),
-            Io::Secure(io) => Pin::new(io).poll_write(context, bytes),
-        };
+        let wrote = Pin::new(&mut this.io).poll_write(context, bytes);
         this.judge(wrote, context)
     }
 
@@ -139,37 +126,25 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.check(context)?;
-        let wrote = match &mut this.io {
-            Io::Plain(io) => Pin::new(io).poll_write_vectored(context, slices),
-            Io::Secure(io) => Pin::new(io).poll_write_vectored(context, slices),
-        };
+        let wrote = Pin::new(&mut this.io).poll_write_vectored(context, slices);
         this.judge(wrote, context)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.io {
-            Io::Plain(io) => io.is_write_vectored(),
-            Io::Secure(io) => io.is_write_vectored(),
-        }
+        self.io.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.check(context)?;
-        let flushed = match &mut this.io {
-            Io::Plain(io) => Pin::new(io).poll_flush(context),
-            Io::Secure(io) => Pin::new(io).poll_flush(context),
-        };
+        let flushed = Pin::new(&mut this.io).poll_flush(context);
         this.judge(flushed, context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.check(context)?;
-        let shut = match &mut this.io {
-            Io::Plain(io) => Pin::new(io).poll_shutdown(context),
-            Io::Secure(io) => Pin::new(io).poll_shutdown(context),
-        };
+        let shut = Pin::new(&mut this.io).poll_shutdown(context);
         this.judge(shut, context)
     }
 }
@@ -187,7 +162,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
     use crate::security::ConnectionLimits;
@@ -198,7 +173,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("the system takes it");
         let (taken, from) = listener.accept().await.expect("it is there");
-        (Connection::new(Io::Plain(taken), place(from), protocol), client)
+        (Connection::new(ServerStream::Left(taken), place(from), protocol), client)
     }
 
     fn place(from: SocketAddr) -> ConnectionSlot {

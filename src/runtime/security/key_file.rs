@@ -22,9 +22,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_core::model::{SourceName, StoreRef, TypeName};
 use quorate_core::text_encoding;
+use quorate_io::atomic_file;
 use serde::{Deserialize, Serialize};
 
-use super::atomic_file::replace_file;
 use super::{IssuerEntry, RateLimits, Scope, ScopeLimits, scope_limits, tokens};
 
 /// The maximum number of keys. A file with more is probably not a key file.
@@ -184,7 +184,7 @@ impl KeyEntry {
     /// Adds the entry to the key file at `path`, which must not have an entry of that name. Creates the file if it is
     /// missing.
     pub fn append_to(&self, path: &Path) -> Result<(), KeyFileError> {
-        let added = replace_file(path, |text| {
+        let added = atomic_file::edit_text(path, |text| {
             let gap = if text.trim_end().is_empty() { "" } else { "\n\n" };
             let new = format!("{}{gap}{}", text.trim_end(), self.to_toml());
             // Validates the old content first: otherwise the message would describe a file that does not exist.
@@ -211,7 +211,7 @@ impl KeyEntry {
         // A missing file is an error, and must not be created.
         read(path)?;
         let mut removed = None;
-        let changed = replace_file(path, |text| {
+        let changed = atomic_file::edit_text(path, |text| {
             let (entry, left, new) = without(text, name).map_err(ChangeError::Malformed)?;
             removed = Some((entry, left));
             Ok(new)

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
@@ -54,9 +55,9 @@ impl KeyUses {
 
     /// Replaces the file in `folder`.
     pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
-        let partial = folder.join(KEY_USE_FILE).with_extension("tmp");
-        fs::write(&partial, serde_json::to_vec(self)?)?;
-        fs::rename(partial, folder.join(KEY_USE_FILE))
+        let path = folder.join(KEY_USE_FILE);
+        let bytes = serde_json::to_vec(self)?;
+        atomic_file::replace(&path, &path.with_extension("tmp"), &bytes, Access::Umask, Durability::Unsynced)
     }
 
     /// The answer to `ListKeyUse`, without other nodes.

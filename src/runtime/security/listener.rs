@@ -1,36 +1,24 @@
-//! A listener: accepts connections as long as there is room, with TLS if there is a certificate. Handshakes run
-//! concurrently, each for a bounded time. A connection in a handshake may be closed to make room, like any other that
-//! has not authenticated.
+//! A listener of a node: admits connections within its limits, and queues them for the server. Handshakes run
+//! concurrently. A connection in a handshake may be closed to make room, like any other that has not authenticated.
 
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::Stream;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use quorate_io::{AcceptedConnection, HandshakeError, ServerStream, TlsListener};
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::connection::Io;
 use super::connection_limits::{Admission, ConnectionSlot};
 use super::{Connection, ConnectionLimits, Protocol, Tls};
 use crate::{log_debug, log_warn};
 
 /// The maximum number of accepted connections that wait for the server.
 const ACCEPT_QUEUE: usize = 256;
-/// Time limit for a handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for reading the rest from a refused client; [`DRAIN_BYTES`] limits the bytes.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-const DRAIN_BYTES: u64 = 64 << 10;
-/// The pause after an error of the listener, such as too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// The settings of a listener.
 #[derive(Debug, Clone)]
@@ -50,7 +38,7 @@ pub struct ListenerSettings {
 pub struct Listener {
     address: SocketAddr,
     connections: mpsc::Receiver<Connection>,
-    _ends_with_it: DropGuard,
+    _stop_on_drop: DropGuard,
 }
 
 impl Listener {
@@ -62,11 +50,11 @@ impl Listener {
         let stopped = stop.clone();
         tokio::spawn(async move {
             tokio::select! {
-                () = take(listener, settings, sender) => {}
+                () = accept_connections(listener, settings, sender) => {}
                 () = stopped.cancelled() => {}
             }
         });
-        Ok(Self { address, connections, _ends_with_it: stop.drop_guard() })
+        Ok(Self { address, connections, _stop_on_drop: stop.drop_guard() })
     }
 
     /// The address of the listener.
@@ -89,81 +77,64 @@ impl Listener {
     }
 }
 
-async fn take(listener: TcpListener, settings: ListenerSettings, sender: mpsc::Sender<Connection>) {
+async fn accept_connections(socket: TcpListener, settings: ListenerSettings, sender: mpsc::Sender<Connection>) {
     let ListenerSettings { name, protocol, limits, tls } = settings;
+    let listener = TlsListener::new(socket, tls.as_ref().map(|tls| Arc::clone(&tls.certificate)));
+    let authenticates = tls.as_ref().is_some_and(|tls| tls.asks_for_certificates());
     let admission = Admission::new(name, limits);
+    let on_error = |error: &io::Error| {
+        log_warn!(listener = name, %error, "a connection could not be accepted");
+        admission.make_room();
+    };
     // Handshakes end with the listener.
     let mut handshakes = JoinSet::new();
     loop {
         while handshakes.try_join_next().is_some() {}
-        let (connection, from) = match listener.accept().await {
-            Ok(taken) => taken,
-            Err(error) => {
-                log_warn!(listener = name, %error, "a connection could not be accepted");
-                admission.make_room();
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
-        // Without a place, the connection is dropped and so closed.
-        let Some(place) = admission.admit(from) else { continue };
-        // If this fails, only latency suffers.
-        let _ = connection.set_nodelay(true);
-        let Some(tls) = &tls else {
-            let connection = Connection::new(Io::Plain(connection), place, protocol);
-            if sender.send(connection).await.is_err() {
-                return; // No receiver: the node is stopping.
-            }
-            continue;
-        };
-        let acceptor = TlsAcceptor::from(tls.server());
+        let accepted = listener.accept(on_error).await;
+        // Without a slot, the connection is dropped and so closed.
+        let Some(slot) = admission.admit(accepted.peer) else { continue };
         let sender = sender.clone();
-        let proves = tls.asks_for_certificates();
-        handshakes.spawn(async move {
-            let Some(stream) = shake_hands(acceptor, connection, &place).await else { return };
-            if proves {
-                place.handle().prove();
+        let enqueue = async move {
+            let Some(stream) = establish(accepted, &slot).await else { return };
+            if authenticates {
+                slot.handle().prove();
             }
             // An error means that the node is stopping.
-            let _ = sender.send(Connection::new(Io::Secure(Box::new(stream)), place, protocol)).await;
-        });
+            let _ = sender.send(Connection::new(stream, slot, protocol)).await;
+        };
+        if tls.is_some() {
+            handshakes.spawn(enqueue);
+        } else {
+            enqueue.await;
+        }
     }
 }
 
-async fn shake_hands(
-    acceptor: TlsAcceptor,
-    connection: TcpStream,
-    place: &ConnectionSlot,
-) -> Option<TlsStream<TcpStream>> {
-    let from = place.handle().from();
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(connection).into_fallible());
-    let shaken = tokio::select! {
-        shaken = shaken => shaken,
-        () = poll_fn(|context| place.handle().poll_ended(context)) => return None,
+/// `None` if the handshake fails, or the connection loses its slot meanwhile.
+async fn establish(accepted: AcceptedConnection, slot: &ConnectionSlot) -> Option<ServerStream> {
+    let from = accepted.peer;
+    let outcome = tokio::select! {
+        outcome = accepted.establish() => outcome,
+        () = poll_fn(|context| slot.handle().poll_ended(context)) => return None,
     };
-    match shaken {
-        Ok(Ok(stream)) => return Some(stream),
-        Ok(Err((error, connection))) => {
-            log_debug!(%from, %error, "a TLS handshake failed");
-            let _ = tokio::time::timeout(DRAIN_TIMEOUT, hear_out(connection)).await;
-        }
-        Err(_) => log_debug!(%from, "a TLS handshake took too long"),
+    match outcome {
+        Ok(stream) => return Some(stream),
+        Err(HandshakeError::Failed(error)) => log_debug!(%from, %error, "a TLS handshake failed"),
+        Err(HandshakeError::TimedOut) => log_debug!(%from, "a TLS handshake took too long"),
     }
     None
 }
 
-/// Lets a refused client read the reason: closing a connection with unread bytes may lose the last bytes sent.
-async fn hear_out(mut connection: TcpStream) -> io::Result<()> {
-    connection.shutdown().await?;
-    tokio::io::copy(&mut connection.take(DRAIN_BYTES), &mut tokio::io::sink()).await?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use quorate_io::HANDSHAKE_TIMEOUT;
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
     use rustls::{ClientConfig, RootCertStore};
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpStream;
     use tokio::time::Instant;
     use tokio_rustls::{TlsConnector, client};
 

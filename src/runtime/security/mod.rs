@@ -1,6 +1,5 @@
 //! Authentication and encryption of connections. A leaf: knows nothing of the messages.
 
-mod atomic_file;
 mod certificate_expiry;
 mod connection;
 mod connection_limits;
@@ -20,7 +19,8 @@ pub use key_file::{KeyEntry, KeyFileError};
 pub use key_use::{KEY_USE_FILE, KeyUses};
 pub use keyring::{Denied, KeyHolder, Keyring, KeyringError, PointQuota, Scope};
 pub use listener::{Listener, ListenerSettings};
+pub use quorate_io::{Pem, TlsFiles};
 pub use rate_limit::{LimitExceeded, RateLimits, Usage};
 pub use scope_limits::ScopeLimits;
-pub use tls::{Pem, Protocol, Tls, TlsError, TlsFiles};
+pub use tls::{Protocol, Tls, TlsError};
 pub use tokens::{Grant, IssuerEntry, TokenIdentity};

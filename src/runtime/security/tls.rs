@@ -1,32 +1,13 @@
-//! Certificates: read from files, validated as a whole, and replaced while the node runs.
-//!
-//! The set in force was always read and found valid. Incomplete or invalid files change nothing: an expired certificate
-//! can be replaced, but a node must not stop at night because of a typing error.
+//! The certificates of a node: a [`Certificate`] for one protocol, with its expiry, and errors in the words of a node.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
-use quorate_core::text_encoding;
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use quorate_io::{Certificate, Pem, TlsFault, TlsFiles};
+use rustls::pki_types::UnixTime;
 
 use super::certificate_expiry::{CertificateExpiry, CertificateProblem, doubt, first_end};
-
-/// The files of one listener's certificate.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The certificate and its chain to the authority, in PEM.
-    pub certificate: PathBuf,
-    /// The private key of the certificate, in PEM.
-    pub key: PathBuf,
-    /// Certificates of authorities, in PEM. If set, the other side must present a certificate signed by one of them.
-    pub ca: Option<PathBuf>,
-}
 
 /// The protocol of a connection, negotiated with ALPN (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,170 +47,80 @@ pub enum TlsError {
     },
 }
 
-/// The contents of the files, for a library that parses them itself.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Pem {
-    /// The certificate and its chain to the authority.
-    pub certificate: Vec<u8>,
-    /// The private key of the certificate.
-    pub key: Vec<u8>,
-    /// The authorities.
-    pub ca: Option<Vec<u8>>,
-}
-
-/// Keys never reach a log.
-impl std::fmt::Debug for Pem {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Pem({} bytes of certificates, the key redacted)", self.certificate.len())
+impl TlsError {
+    fn new(error: quorate_io::TlsError, files: &TlsFiles) -> Self {
+        let (path, fault) = error.into_parts();
+        let unusable = |problem: String| Self::Unusable { certificate: files.certificate.clone(), problem };
+        let problem = match fault {
+            TlsFault::Unreadable(source) => return Self::Unreadable { path, source },
+            TlsFault::KeyMismatch => return unusable("the private key does not belong to it".to_owned()),
+            TlsFault::UnusableCertificate(problem) => return unusable(problem),
+            TlsFault::NoCertificate => "contains no certificate in PEM".to_owned(),
+            TlsFault::MalformedCertificate(problem) => format!("is not PEM: {problem}"),
+            TlsFault::NoKey => "contains no private key in PEM".to_owned(),
+            TlsFault::MalformedKey => "is not PEM".to_owned(),
+            TlsFault::UnusableAuthority(problem) => format!("has no usable authority: {problem}"),
+        };
+        Self::Malformed { path, problem }
     }
 }
 
 /// The certificate that a node presents, and the authorities that it trusts, on one kind of connection.
 #[derive(Debug)]
 pub struct Tls {
-    files: TlsFiles,
-    protocol: Protocol,
-    current: RwLock<Current>,
-}
-
-#[derive(Debug, Clone)]
-struct Current {
-    pem: Arc<Pem>,
-    server: Arc<ServerConfig>,
+    pub(super) certificate: Arc<Certificate>,
 }
 
 impl Tls {
     /// Reads and validates `files`.
     pub fn load(files: TlsFiles, protocol: Protocol) -> Result<Self, TlsError> {
-        let current = read(&files, protocol)?;
-        Ok(Self { files, protocol, current: RwLock::new(current) })
+        let protocols = match protocol {
+            Protocol::Http2 => &["h2"],
+            Protocol::Http1 => &["http/1.1"],
+        };
+        let certificate =
+            Certificate::load_for(files.clone(), protocols).map_err(|error| TlsError::new(error, &files))?;
+        Ok(Self { certificate: Arc::new(certificate) })
     }
 
     /// Reads the files again, and returns whether they changed. After an error the previous certificate stays in force.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let found = read(&self.files, self.protocol)?;
-        let mut current = self.current.write();
-        if current.pem == found.pem {
-            return Ok(false);
-        }
-        *current = found;
-        Ok(true)
-    }
-
-    /// The configuration for incoming connections.
-    #[must_use]
-    pub fn server(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.read().server)
+        self.certificate.reload().map_err(|error| TlsError::new(error, self.files()))
     }
 
     /// The files' contents for outgoing connections. After a change of the files, this is another `Arc`.
     #[must_use]
     pub fn pem(&self) -> Arc<Pem> {
-        Arc::clone(&self.current.read().pem)
+        Arc::clone(&self.certificate.current().pem)
     }
 
     /// The reason why others may refuse the certificate in force. Set `among_nodes` if the others trust the same
     /// authorities. Otherwise only the validity period is checked, since this node does not know whom they trust.
     #[must_use]
     pub fn doubt(&self, among_nodes: bool) -> Option<CertificateProblem> {
-        let (chain, authorities) = self.in_force()?;
-        let trusted = authorities.filter(|_| among_nodes);
-        doubt(&chain, trusted.as_deref(), UnixTime::now())
+        let current = self.certificate.current();
+        doubt(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
     }
 
     /// The expiry of the certificates in force.
     #[must_use]
     pub fn ends(&self) -> CertificateExpiry {
-        let Some((chain, authorities)) = self.in_force() else { return CertificateExpiry::default() };
-        CertificateExpiry { own: first_end(&chain), authority: authorities.as_deref().and_then(first_end) }
-    }
-
-    /// The presented certificates, and those of the authorities.
-    fn in_force(&self) -> Option<(Vec<CertificateDer<'static>>, Option<Vec<CertificateDer<'static>>>)> {
-        let pem = self.pem();
-        let chain = certificates(&self.files.certificate, &pem.certificate).ok()?;
-        let authorities = match (&self.files.ca, &pem.ca) {
-            (Some(path), Some(text)) => Some(certificates(path, text).ok()?),
-            _ => None,
-        };
-        Some((chain, authorities))
+        let current = self.certificate.current();
+        let authority = current.authorities.as_deref().and_then(first_end);
+        CertificateExpiry { own: first_end(&current.chain), authority }
     }
 
     /// Whether the other side must present a certificate.
     #[must_use]
     pub fn asks_for_certificates(&self) -> bool {
-        self.files.ca.is_some()
+        self.files().ca.is_some()
     }
 
     /// The files of the certificate.
     #[must_use]
     pub fn files(&self) -> &TlsFiles {
-        &self.files
+        self.certificate.files()
     }
-}
-
-fn read(files: &TlsFiles, protocol: Protocol) -> Result<Current, TlsError> {
-    let load = |path: &Path| {
-        text_encoding::bytes_from_file(path).map_err(|source| TlsError::Unreadable { path: path.to_owned(), source })
-    };
-    let pem = Pem {
-        certificate: load(&files.certificate)?,
-        key: load(&files.key)?,
-        ca: files.ca.as_deref().map(load).transpose()?,
-    };
-    let server = server_config(files, &pem, protocol)?;
-    Ok(Current { pem: Arc::new(pem), server: Arc::new(server) })
-}
-
-fn server_config(files: &TlsFiles, pem: &Pem, protocol: Protocol) -> Result<ServerConfig, TlsError> {
-    let chain = certificates(&files.certificate, &pem.certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(&pem.key).map_err(|error| match error {
-        // The file may contain a key, no part of which belongs in a message.
-        pem::Error::NoItemsFound => malformed(&files.key, "contains no private key in PEM"),
-        _ => malformed(&files.key, "is not PEM"),
-    })?;
-    let provider: Arc<CryptoProvider> = Arc::new(ring::default_provider());
-    let unusable = |problem: String| TlsError::Unusable { certificate: files.certificate.clone(), problem };
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(error.to_string()))?;
-    let builder = match (&files.ca, &pem.ca) {
-        (Some(path), Some(text)) => {
-            let mut roots = RootCertStore::empty();
-            for certificate in certificates(path, text)? {
-                roots.add(certificate).map_err(|error| malformed(path, format!("has no usable authority: {error}")))?;
-            }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-                .build()
-                .map_err(|error| malformed(path, format!("has no usable authority: {error}")))?;
-            builder.with_client_cert_verifier(verifier)
-        }
-        _ => builder.with_no_client_auth(),
-    };
-    let mut config = builder.with_single_cert(chain, key).map_err(|error| {
-        unusable(match error {
-            rustls::Error::InconsistentKeys(_) => "the private key does not belong to it".to_owned(),
-            error => error.to_string(),
-        })
-    })?;
-    config.alpn_protocols = match protocol {
-        Protocol::Http2 => vec![b"h2".to_vec()],
-        Protocol::Http1 => vec![b"http/1.1".to_vec()],
-    };
-    Ok(config)
-}
-
-fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
-    match found {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => Err(malformed(path, "contains no certificate in PEM")),
-        Err(error) => Err(malformed(path, format!("is not PEM: {error}"))),
-    }
-}
-
-fn malformed(path: &Path, problem: impl Into<String>) -> TlsError {
-    TlsError::Malformed { path: path.to_owned(), problem: problem.into() }
 }
 
 #[cfg(test)]
@@ -292,15 +183,16 @@ mod tests {
         let files = folder.issue("node");
         let tls = Tls::load(files.clone(), Protocol::Http1).expect("good files");
         let first = tls.pem();
-        let server = tls.server();
+        let server_config = || Arc::clone(&tls.certificate.current().server_config);
+        let server = server_config();
         assert!(!tls.reload().expect("unchanged") && Arc::ptr_eq(&first, &tls.pem()));
         fs::write(&files.certificate, "half a cert").expect("writable");
         tls.reload().expect_err("the certificate is damaged");
-        assert!(Arc::ptr_eq(&first, &tls.pem()) && Arc::ptr_eq(&server, &tls.server()), "what was good stays");
+        assert!(Arc::ptr_eq(&first, &tls.pem()) && Arc::ptr_eq(&server, &server_config()), "what was good stays");
         folder.issue("node");
         assert!(tls.reload().expect("good files again"));
         assert_ne!(tls.pem(), first);
-        assert!(!Arc::ptr_eq(&server, &tls.server()), "it is presented to whoever connects");
+        assert!(!Arc::ptr_eq(&server, &server_config()), "it is presented to whoever connects");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_io::atomic_file::{Access, AtomicFile, Durability};
 use quorate_raft::NodeIdentity;
 use serde::{Deserialize, Serialize};
 
@@ -172,10 +173,9 @@ pub(super) fn write_identity(dir: &Path, identity: Identity) -> Result<(), Ident
     let Identity { membership: NodeIdentity { lineage, node_id }, origin } = identity;
     let record = Record { format: FORMAT, lineage: format!("{lineage:016x}"), node_id, origin };
     let text = toml::to_string(&record).expect("a flat record of numbers and names is always TOML");
-    let mut file = File::create(&temporary).map_err(failed(&temporary))?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(&temporary))?;
-    fs::rename(&temporary, &path).map_err(failed(&path))?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))
+    let mut file = AtomicFile::create(&temporary, Access::Umask).map_err(failed(&temporary))?;
+    file.write_all(text.as_bytes()).map_err(failed(&temporary))?;
+    file.commit(&path, Durability::ContentAndName).map_err(failed(&path))
 }
 
 /// Reads the identity file of a directory; `None` if there is none.

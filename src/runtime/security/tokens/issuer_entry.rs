@@ -14,9 +14,10 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_core::model::{SourceName, StoreRef};
+use quorate_io::Proxy;
 use quorate_tokens::IssuerAddress;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +42,9 @@ pub struct IssuerEntry {
     pub keys: Option<PathBuf>,
     /// The authorities for its certificate, in place of the system's; relative to the key file.
     pub ca: Option<PathBuf>,
+    /// The proxy through which its keys are discovered: an address, or `environment`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
     /// The claim that names the holder of a token; if not set, `sub`.
     pub subject_claim: Option<String>,
     /// Requests per second of each subject to each node; if not set, the limit for all keys.
@@ -99,6 +103,13 @@ impl IssuerEntry {
         RateLimits { rate: self.rate, burst: self.burst, concurrent: self.concurrent }.or(default)
     }
 
+    /// Where the keys are discovered, for a key file in `folder`.
+    pub(super) fn address(&self, folder: &Path) -> Result<IssuerAddress, String> {
+        let proxy = self.proxy.as_deref().map(str::parse::<Proxy>).transpose().map_err(|error| error.to_string())?;
+        let ca = self.ca.as_ref().map(|file| folder.join(file));
+        Ok(IssuerAddress::new(&self.url, ca).map_err(|error| error.to_string())?.with_proxy(proxy))
+    }
+
     fn check(&self) -> Result<(), String> {
         let Self { name, url, audience, grants, .. } = self;
         if KeyEntry::check_name(name).is_err() || name.len() > LONGEST_NAME {
@@ -110,8 +121,11 @@ impl IssuerEntry {
             ));
         }
         if self.keys.is_none() {
-            IssuerAddress::new(url, None)
-                .map_err(|problem| format!("cannot discover the keys of {name}: {problem}"))?;
+            self.address(Path::new("")).map_err(|problem| format!("cannot discover the keys of {name}: {problem}"))?;
+        } else if self.proxy.is_some() {
+            return Err(format!(
+                "gives the issuer {name} both `keys` and `proxy`, which is for discovery; use one of them"
+            ));
         }
         if !(1..=MAX_GRANTS).contains(&grants.len()) {
             return Err(format!(

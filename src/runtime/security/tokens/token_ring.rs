@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_audit::TokenHolder;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_tokens::{IssuerAddress, IssuerKeys, JwtSettings, Keys, UnverifiedToken, verify_token};
+use quorate_tokens::{IssuerKeys, JwtSettings, Keys, UnverifiedToken, verify_token};
 
 use super::IssuerEntry;
 use super::grants::{self, Rights};
@@ -83,10 +83,7 @@ impl Issuer {
                 let unusable = |error| format!("the keys of the issuer {}, {}: {error}", entry.name, file.display());
                 KeySource::File(Arc::new(Keys::read_file(&file).map_err(unusable)?))
             }
-            None => {
-                let address = IssuerAddress::new(&entry.url, entry.ca.as_ref().map(|file| folder.join(file)))?;
-                KeySource::Discovery(IssuerKeys::new(address))
-            }
+            None => KeySource::Discovery(IssuerKeys::new(entry.address(folder)?)),
         };
         let keys = before.issuers.iter().find(|it| it.keys == keys).map_or(keys, |it| it.keys.clone());
         let last_use = |name: String| {
@@ -225,7 +222,8 @@ impl TokenRing {
             );
             Denied::Token(Error::new(ErrorCode::Unavailable, message).with("token", "unverified"))
         })?;
-        let (claims, ends_at_s) = verify_token(token, &keys, &issuer.settings, now_s).map_err(|why| invalid(&why))?;
+        let (claims, ends_at_s) =
+            verify_token(token, &keys, &issuer.settings, now_s).map_err(|fault| invalid(&fault.to_string()))?;
         let claim = entry.subject_claim.as_deref().unwrap_or("sub");
         let subject = match <[String; 1]>::try_from(grants::values(&claims, claim)) {
             Ok([one]) if (1..=LONGEST_SUBJECT).contains(&one.len()) && !one.contains(char::is_control) => one,

@@ -1,0 +1,159 @@
+//! Serves HTTP/1.1 and HTTP/2 on one port, for edges and SCIM connectors. The number of connections is limited, and so is
+//! the time for the head of a request.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::{Body as HttpBody, Bytes, Incoming};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tower::Service;
+use tracing::Level;
+
+use crate::BoxError;
+use crate::certificate::Certificate;
+use crate::listener::{HandshakeError, ServerStream, TlsListener};
+use crate::public_address::PublicAddress;
+
+/// The name by which filters of the log know this module.
+const LOG_TARGET: &str = "quorate_edge::server::listener";
+
+/// Further connections wait in the system's queue.
+const MAX_CONNECTIONS: usize = 10_000;
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HEAD_BYTES: u32 = 64 << 10;
+/// The time between two pings of HTTP/2, and the time limit for each.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// The time limit for requests in progress after a stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What answers the requests of a port.
+pub trait HttpService:
+    Service<Request<Incoming>, Response = Response<Self::Body>, Error = Infallible, Future: Send + 'static>
+    + Clone
+    + Send
+    + 'static
+{
+    /// The body of its responses.
+    type Body: HttpBody<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static;
+}
+
+impl<S, B> HttpService for S
+where
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible, Future: Send + 'static>
+        + Clone
+        + Send
+        + 'static,
+    B: HttpBody<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
+{
+    type Body = B;
+}
+
+/// An open port.
+pub struct HttpListener {
+    listener: TlsListener,
+    advertised: Option<PublicAddress>,
+}
+
+impl HttpListener {
+    /// Opens a port. Without TLS, only loopback addresses are allowed, unless `plaintext` is set.
+    pub async fn open(at: SocketAddr, tls: Option<Arc<Certificate>>, plaintext: bool) -> io::Result<Self> {
+        if tls.is_none() && !plaintext && !at.ip().is_loopback() {
+            const MESSAGE: &str = "others on the network could read keys and answers; give the edge a certificate";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, MESSAGE));
+        }
+        Ok(Self { listener: TlsListener::new(TcpListener::bind(at).await?, tls), advertised: None })
+    }
+
+    /// Where clients reach the port, if not at the address that it listens on.
+    #[must_use]
+    pub fn advertise(self, address: PublicAddress) -> Self {
+        Self { advertised: Some(address), ..self }
+    }
+
+    /// Where clients reach the port; `None` if it listens on all addresses of the machine, and none is advertised.
+    #[must_use]
+    pub fn public_address(&self) -> Option<PublicAddress> {
+        let listening = || PublicAddress::of_listener(self.address().ok()?, self.listener.certificate().is_some());
+        self.advertised.clone().or_else(listening)
+    }
+
+    /// The address of the port.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.listener.address()
+    }
+
+    /// Serves until `stop`, and then finishes the requests in progress.
+    pub async fn serve(self, services: impl HttpService, stop: CancellationToken) {
+        self.serve_peers(move |_| services.clone(), stop).await;
+    }
+
+    /// Like [`Self::serve`], with services that know the address which their connection comes from.
+    pub async fn serve_peers<S: HttpService>(self, services: impl Fn(SocketAddr) -> S, stop: CancellationToken) {
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let connections = TaskTracker::new();
+        loop {
+            let accept = async {
+                let slot = Arc::clone(&slots).acquire_owned().await.expect("nobody closes the semaphore");
+                (slot, self.listener.accept(log_accept_error).await)
+            };
+            let (slot, connection) = tokio::select! {
+                accepted = accept => accepted,
+                () = stop.cancelled() => break,
+            };
+            let services = services(connection.peer);
+            let stop = stop.clone();
+            connections.spawn(async move {
+                match connection.establish().await {
+                    Ok(stream) => serve_connection(stream, services, stop).await,
+                    Err(HandshakeError::Failed(error)) => {
+                        tracing::event!(target: LOG_TARGET, Level::DEBUG, %error, "a TLS handshake failed");
+                    }
+                    Err(HandshakeError::TimedOut) => {
+                        tracing::event!(target: LOG_TARGET, Level::DEBUG, "a TLS handshake took too long");
+                    }
+                }
+                drop(slot);
+            });
+        }
+        connections.close();
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, connections.wait()).await;
+    }
+}
+
+fn log_accept_error(error: &io::Error) {
+    tracing::event!(target: LOG_TARGET, Level::WARN, %error, "a connection could not be accepted");
+}
+
+async fn serve_connection(stream: ServerStream, services: impl HttpService, stop: CancellationToken) {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
+        .max_header_list_size(MAX_HEAD_BYTES);
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(services));
+    let mut connection = pin!(connection);
+    let outcome = tokio::select! {
+        outcome = &mut connection => outcome,
+        () = stop.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = outcome {
+        tracing::event!(target: LOG_TARGET, Level::DEBUG, %error, "a connection ended early");
+    }
+}
