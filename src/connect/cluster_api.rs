@@ -1,4 +1,5 @@
-//! The cluster from a connector's view: the calls of `ConnectorService`, implemented by the owner of a connection.
+//! The cluster as connectors see it: the calls of `ConnectorService` for sources, and streams of changes for outputs. The
+//! owner of a connection implements both.
 
 use std::future::Future;
 
@@ -6,8 +7,6 @@ use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowScope, Source};
-
-use crate::error::ConnectorError;
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -67,8 +66,6 @@ pub trait ConnectorApi: Sync {
     ) -> impl Future<Output = ClusterResult<wire::WaitForSourceResponse>> + Send;
 }
 
-// The cluster from an output's view: streams of changes, implemented by the owner of a connection.
-
 /// Why a stream ended or could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeStreamError {
@@ -101,13 +98,4 @@ pub trait StoreApi: Sync {
     fn watch(&self, request: WatchRequest) -> impl Future<Output = Result<Self::Changes, ChangeStreamError>> + Send;
     /// `Follow`, without registering as an enforcement point.
     fn follow(&self, scope: FollowScope) -> impl Future<Output = Result<Self::Scope, ChangeStreamError>> + Send;
-}
-
-impl From<ChangeStreamError> for ConnectorError {
-    fn from(ended: ChangeStreamError) -> Self {
-        match ended {
-            ChangeStreamError::Lost(why) => Self::Later(why),
-            ChangeStreamError::Failed(error) => error.into(),
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster_api::ClusterError;
+use crate::cluster_api::{ChangeStreamError, ClusterError};
 use crate::postgres::PostgresError;
 
 /// Why a connector stopped following its source.
@@ -46,6 +46,15 @@ impl From<PostgresError> for ConnectorError {
             PostgresError::Altered(said) => Self::Altered(said),
             _ if error.is_transient() => Self::Later(error.to_string()),
             _ => Self::Setup(error.to_string()),
+        }
+    }
+}
+
+impl From<ChangeStreamError> for ConnectorError {
+    fn from(ended: ChangeStreamError) -> Self {
+        match ended {
+            ChangeStreamError::Lost(why) => Self::Later(why),
+            ChangeStreamError::Failed(error) => error.into(),
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod mapping;
 pub mod metrics;
 pub mod out;
 pub mod postgres;
+pub mod preview;
 mod retry;
 pub mod row;
 mod row_comparison;

@@ -1,4 +1,5 @@
-//! Rows of a source as mappings see them: columns with a kind, and values as text.
+//! Rows of a source as mappings see them: columns with a kind, and values as text, from which times, JSON and arrays
+//! are parsed.
 
 use std::fmt;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_convert::{from_tuple, to_stored_tuple};
-use quorate_core::model::{Tuple, limits};
+use quorate_core::model::limits;
 use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::row_change;
@@ -136,7 +136,8 @@ pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
     for change in changes {
         let more = (text_bytes(&change), change.encoded_len());
         let last = calls.last_mut().expect("there is one from the start");
-        (texts, bytes) = (texts + more.0, bytes + more.1);
+        texts = texts + more.0;
+        bytes = bytes + more.1;
         if last.len() >= CALL_ROWS || (!last.is_empty() && (texts > CALL_BYTES || bytes > MESSAGE_BYTES)) {
             calls.push(vec![change]);
             (texts, bytes) = more;
@@ -158,26 +159,6 @@ fn text_bytes(change: &wire::RowChange) -> usize {
         Some(_) => limited(given).unwrap_or_else(|| plain(given)),
     };
     gives.relationships.iter().map(bytes).sum()
-}
-
-// A sample of a source's rows, and what a mapping would derive from them.
-
-/// A sample of rows, and what they give.
-#[derive(Debug)]
-pub struct Preview {
-    /// What may cause problems later.
-    pub notes: Vec<String>,
-    /// The tables, by name.
-    pub tables: Vec<TablePreview>,
-}
-
-/// A sample of a table's rows.
-#[derive(Debug)]
-pub struct TablePreview {
-    /// The table.
-    pub table: TableName,
-    /// Keys, and the relationships that the rows give, or why they give none.
-    pub rows: Vec<(RowKey, Result<Vec<Tuple>, String>)>,
 }
 
 #[cfg(test)]

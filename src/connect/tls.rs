@@ -1,4 +1,4 @@
-//! The common part of database and broker addresses: TLS options and percent-encoding. An address never contains a
+//! The common part of database and broker addresses: TLS options and percent-decoding. An address never contains a
 //! password, since other users can see a command line.
 
 use std::path::PathBuf;

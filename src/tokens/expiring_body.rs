@@ -44,7 +44,8 @@ impl<T> ExpiringBody<T> {
 
     fn expire(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         // Dropping the stream ends the work for it.
-        (self.body, self.has_ended) = (Body::empty(), true);
+        self.body = Body::empty();
+        self.has_ended = true;
         let status = Status::unauthenticated(EXPIRED);
         let mut trailers = http::HeaderMap::new();
         let frame = if self.is_answer {

@@ -1,4 +1,4 @@
-//! Public keys, from a JSON Web Key Set or from PEM.
+//! Public keys, from a JSON Web Key Set or from PEM, with as much of a DER parser as PEM needs.
 
 use std::fmt;
 use std::path::Path;

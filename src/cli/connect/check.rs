@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_connect::mapping::Mapping;
 use quorate_connect::postgres::PreviewError;
-use quorate_connect::row_relationships::Preview;
+use quorate_connect::preview::Preview;
 use quorate_connect::{kafka, postgres, scim};
 use serde_json::json;
 
@@ -107,7 +107,8 @@ fn show(json: bool, mapping: &Mapping, seen: Option<&Preview>, schema: Option<&S
             output.line(format_args!("{}: {} rows", table.table, table.rows.len()))?;
         }
         for (key, given) in &table.rows {
-            let validated = given.clone().and_then(|tuples| validate_tuples(tuples, schema));
+            let validated =
+                given.clone().map_err(|error| error.to_string()).and_then(|tuples| validate_tuples(tuples, schema));
             is_good &= validated.is_ok();
             if json {
                 let table = table.table.to_string();

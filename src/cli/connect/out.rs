@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_connect::cluster_api::ClusterResult;
 use quorate_connect::events::ConnectorEvent;
-use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, shapes};
+use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, plan_tables};
 use quorate_connect::out::{
     ChangeStreamError, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent, OutputTarget,
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
@@ -84,7 +84,7 @@ pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Resul
     let mut output = Output::new();
     match outline.what() {
         OutputContent::Permissions { questions, .. } => {
-            let shapes = shapes(&schema, questions).map_err(Failure::usage)?;
+            let shapes = plan_tables(&schema, questions).map_err(|error| Failure::usage(error.to_string()))?;
             for shape in &shapes {
                 show(&mut output, connection.json, &outline, shape)?;
             }

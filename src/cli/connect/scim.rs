@@ -45,7 +45,8 @@ impl ScimArgs {
         });
         let certificate =
             files.map(Certificate::load).transpose().map_err(|error| Failure::usage(error.to_string()))?;
-        let tokens = BearerTokens::load(&beside(&settings.token_file)).map_err(Failure::usage)?;
+        let tokens =
+            BearerTokens::load(&beside(&settings.token_file)).map_err(|error| Failure::usage(error.to_string()))?;
         let advertise = self.advertise.clone().unwrap_or_else(|| match listen {
             all if all.ip().is_unspecified() => host_name(),
             SocketAddr::V4(one) => one.ip().to_string(),

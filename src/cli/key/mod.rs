@@ -171,7 +171,7 @@ fn parse_source(text: &str) -> Result<SourceName, String> {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
-    KeyEntry::check_name(text).map(|()| text.to_owned())
+    KeyEntry::check_name(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// Converts an entry to JSON, without the hash: a key that a person invented could be guessed from it.

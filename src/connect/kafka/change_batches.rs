@@ -123,7 +123,7 @@ impl BatchBuilder {
         let state = match said {
             RowEvent::Nothing => return Ok(()),
             RowEvent::Emptied => {
-                let version = self.place.order.version((topic, message.partition), origin.as_ref());
+                let version = self.place.order.version(topic, message.partition, origin.as_ref());
                 if let Some(position) = origin.and_then(|origin| origin.position) {
                     self.place.emptied.insert(topic.to_owned(), position);
                 }
@@ -140,7 +140,7 @@ impl BatchBuilder {
             Some(SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End) if self.is_loading => {
                 self.place.order.of_snapshot()
             }
-            _ => self.place.order.version((topic, message.partition), origin.as_ref()),
+            _ => self.place.order.version(topic, message.partition, origin.as_ref()),
         };
         if !is_void {
             self.add(message, key, Change { version, state });
@@ -259,5 +259,4 @@ impl BatchBuilder {
 }
 
 #[cfg(test)]
-#[path = "change_batches_tests.rs"]
 mod tests;

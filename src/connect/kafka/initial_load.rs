@@ -1,5 +1,6 @@
 //! Reads topics from their beginning. Only the newest message of each row counts: a relationship that was granted and
-//! later revoked must not reappear while the rest is read. So all topics are read twice.
+//! later revoked must not reappear while the rest is read. So all topics are read twice. The first pass also finds
+//! Debezium's snapshots, which show what is gone.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -131,7 +132,8 @@ pub(super) async fn read<C: ConnectorApi>(
     sender.hold.begin_reconcile(sender.place.to_bytes()).await?;
     feed.place = sender.place.clone();
     feed.tables.forget();
-    (feed.most_rows, feed.is_loading) = (USUAL_ROWS, true);
+    feed.most_rows = USUAL_ROWS;
+    feed.is_loading = true;
     feed.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPEATS_MS;
     let ends = broker.offsets(topics, PartitionEnd::Last).await?;
     let mut all: BTreeMap<&String, NewestMessages> =
@@ -180,9 +182,13 @@ pub(super) async fn read<C: ConnectorApi>(
         let next = (0..topic.partitions).map(next).collect();
         place.insert(name, (topic.id.clone(), next));
     }
-    (feed.place.topics, feed.place.time, feed.place.emptied) = (place, time, emptied);
+    feed.place.topics = place;
+    feed.place.time = time;
+    feed.place.emptied = emptied;
     feed.place.resume(snapshots.unfinished());
-    (feed.most_rows, feed.forgets_before, feed.is_loading) = (CALL_ROWS, i64::MIN, false);
+    feed.most_rows = CALL_ROWS;
+    feed.forgets_before = i64::MIN;
+    feed.is_loading = false;
     sender.batch(feed.take(), false).await?;
     Ok(true)
 }
@@ -253,7 +259,8 @@ impl DebeziumSnapshots {
         let since = known.topics.entry(message.topic.clone()).or_insert(message.time);
         *since = message.time.min(*since);
         if origin.snapshot == SnapshotMarker::End {
-            (known.has_ended, known.has_all) = (true, origin.is_anew);
+            known.has_ended = true;
+            known.has_all = origin.is_anew;
         }
     }
 

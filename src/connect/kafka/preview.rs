@@ -13,9 +13,9 @@ use super::position::TopicsPosition;
 use super::tables::{COLUMNS, Tables};
 use crate::change::State;
 use crate::error::ConnectorError;
-use crate::mapping::Mapping;
+use crate::mapping::{Mapping, RowError};
+use crate::preview::{Preview, TablePreview};
 use crate::row::{ColumnValue, RowKey};
-use crate::row_relationships::{Preview, TablePreview};
 
 /// How many messages of each topic are shown.
 const ROWS: i64 = 10;
@@ -61,14 +61,14 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
                     let found: Vec<ColumnValue> =
                         table.lookups().iter().map(|lookup| values[lookup.by].clone()).collect();
                     values.extend(found);
-                    table.relationships(&values).map_err(|error| error.to_string())
+                    table.relationships(&values)
                 }
             };
             rows.push((key, given));
         }
         for row in batch.beside.into_iter().filter(|row| row.table != COLUMNS) {
             let Some(row_change::Change::Fails(failed)) = row.change else { continue };
-            rows.push((RowKey::stored(&row.key), Err(failed.reason)));
+            rows.push((RowKey::stored(&row.key), Err(RowError(failed.reason))));
         }
         let Some(table) = feed.tables.name(&name).cloned() else { continue };
         shown.push(TablePreview { table, rows });

@@ -98,7 +98,9 @@ impl Tables {
                     let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
                     format!("the mapping does not fit the messages of topic {topic}: {}", problems.join("; "))
                 })?;
-                (table.columns, table.bound, table.is_new) = (columns, Some(Arc::new(bound)), true);
+                table.columns = columns;
+                table.bound = Some(Arc::new(bound));
+                table.is_new = true;
             }
         }
         let bound = table.bound.clone().ok_or("the table has no columns")?;
@@ -170,8 +172,10 @@ impl Tables {
             let Some(table) = tables.values_mut().find(|table| table.name.to_string() == row.key) else { continue };
             let Ok(shape) = serde_json::from_slice::<Shape>(&row.content) else { continue };
             table.bound = mapping.bind(&mapping.tables()[table.at], &shape.columns).ok().map(Arc::new);
-            (table.columns, table.key) = (shape.columns.clone(), Some(shape.key.clone()));
-            (table.kept, table.is_new) = (Some(shape), true);
+            table.columns = shape.columns.clone();
+            table.key = Some(shape.key.clone());
+            table.kept = Some(shape);
+            table.is_new = true;
         }
     }
 
@@ -187,7 +191,8 @@ impl Tables {
     /// Forgets which columns are stored and the keys, so that all are stored again.
     pub(super) fn forget(&mut self) {
         for table in self.tables.values_mut() {
-            (table.kept, table.key) = (None, None);
+            table.kept = None;
+            table.key = None;
         }
     }
 }

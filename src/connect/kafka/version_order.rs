@@ -76,7 +76,8 @@ impl VersionOrder {
 
     fn begin(&mut self) {
         self.generation += 1;
-        (self.newest, self.part) = (0, 0);
+        self.newest = 0;
+        self.part = 0;
     }
 
     /// The next row of a snapshot begins a generation, whatever its position.
@@ -110,7 +111,7 @@ impl VersionOrder {
 
     /// The version of a change from `origin`, which a partition of `topic` has: newer than all before, unless its position
     /// in the database says otherwise.
-    pub(super) fn version(&mut self, (topic, partition): (&str, usize), origin: Option<&Origin>) -> RowVersion {
+    pub(super) fn version(&mut self, topic: &str, partition: usize, origin: Option<&Origin>) -> RowVersion {
         let Some((origin, position)) = origin.and_then(|origin| Some((origin, origin.position?))) else {
             return self.next();
         };
@@ -258,14 +259,14 @@ impl VersionOrder {
 mod tests {
     use super::*;
 
-    const HERE: (&str, usize) = ("crm.public.folders", 0);
+    const TOPIC: &str = "crm.public.folders";
 
     fn origin(position: u64, snapshot: SnapshotMarker, commits: CommitOrder) -> Origin {
         Origin { position: Some(position), commits, snapshot, is_anew: false, time: None, processed: None }
     }
 
     fn of_postgres(order: &mut VersionOrder, position: u64, snapshot: SnapshotMarker) -> RowVersion {
-        order.version(HERE, Some(&origin(position, snapshot, CommitOrder::After(None))))
+        order.version(TOPIC, 0, Some(&origin(position, snapshot, CommitOrder::After(None))))
     }
 
     /// The version of a change in the transaction `number` of `server`.
@@ -278,7 +279,7 @@ mod tests {
         change: Option<u64>,
     ) -> RowVersion {
         let commits = CommitOrder::Binlog { gtid: Some((server, number)), change };
-        order.version((HERE.0, partition), Some(&origin(position, SnapshotMarker::No, commits)))
+        order.version(TOPIC, partition, Some(&origin(position, SnapshotMarker::No, commits)))
     }
 
     /// As after a restart of the connector.
@@ -307,9 +308,9 @@ mod tests {
         assert!(read_again > later);
         assert!(version(50, SnapshotMarker::Whole) > read_again, "the database was put back");
         assert!(version(60, SnapshotMarker::No) > read_again);
-        let before = order.version(HERE, None);
+        let before = order.version(TOPIC, 0, None);
         assert!(
-            order.version(HERE, None) > before && order.settled_below() > before.commit,
+            order.version(TOPIC, 0, None) > before && order.settled_below() > before.commit,
             "without a place, what comes later is newer"
         );
     }
@@ -375,7 +376,7 @@ mod tests {
         let mut order = VersionOrder::default();
         let mut at = |position, time| {
             let commits = CommitOrder::Binlog { gtid: None, change: None };
-            order.version(HERE, Some(&Origin { time: Some(time), ..origin(position, SnapshotMarker::No, commits) }))
+            order.version(TOPIC, 0, Some(&Origin { time: Some(time), ..origin(position, SnapshotMarker::No, commits) }))
         };
         let last = at(200, 5_000);
         assert!(at(100, 4_000) < last && at(100, 9_000) > last);
@@ -385,7 +386,7 @@ mod tests {
     fn what_is_sent_again_after_an_incremental_snapshot_is_no_newer_than_its_rows() {
         let mut order = VersionOrder::default();
         let mut version = |position, snapshot, commit| {
-            order.version(HERE, Some(&origin(position, snapshot, CommitOrder::After(Some(commit)))))
+            order.version(TOPIC, 0, Some(&origin(position, snapshot, CommitOrder::After(Some(commit)))))
         };
         let granted = version(110, SnapshotMarker::No, 100);
         let revoked = version(130, SnapshotMarker::No, 120);
@@ -418,7 +419,7 @@ mod tests {
         let origin = Origin { time: Some(times.0), processed: Some(times.1), ..origin(position, snapshot, commits) };
         // Whatever is not stored with the position must not matter.
         *order = restarted(order);
-        order.version(HERE, Some(&origin))
+        order.version(TOPIC, 0, Some(&origin))
     }
 
     #[test]
@@ -448,7 +449,7 @@ mod tests {
         let read = timed(&mut order, true, SnapshotMarker::End, 600, (2, 2));
         let mut late = |change| {
             let commits = CommitOrder::Binlog { gtid: None, change: Some(change) };
-            order.version((HERE.0, 1), Some(&Origin { time: Some(1), ..origin(500, SnapshotMarker::No, commits) }))
+            order.version(TOPIC, 1, Some(&Origin { time: Some(1), ..origin(500, SnapshotMarker::No, commits) }))
         };
         let inserted = late(2);
         let deleted = late(3);

@@ -12,7 +12,7 @@ use quorate_core::caveat::{Caveat, CaveatContext, CaveatOutcome, CompileError, P
 use quorate_core::model::CaveatName;
 use serde_json::{Map, Value as Json};
 
-use super::parser::{Fault, Quoted};
+use super::problem::{Fault, Quoted};
 use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of};
 
 /// The most evaluation steps for one row; far more than any sensible condition needs.
@@ -68,7 +68,8 @@ type Word<'t> = (usize, &'t str);
 impl Condition {
     pub(super) fn compile(quoted: &Quoted, columns: &[Column]) -> Result<Self, Fault> {
         let (text, named) = plain(&quoted.value, columns).map_err(|(at, message)| quoted.fault(at, message))?;
-        let (text, words) = (text.as_str(), words(&text));
+        let text = text.as_str();
+        let words = words(text);
         if !named.iter().any(|column| names(&words, column)) {
             return Err(quoted.fault(0, format!("the condition names no column; the columns are: {}", listed(columns))));
         }

@@ -8,20 +8,24 @@ use std::fmt;
 use std::fmt::Write as _;
 
 pub use binder::{BoundLookup, BoundTable, RowError};
-pub(crate) use parser::Fault;
-pub use parser::Problem;
-use parser::Quoted;
+pub(crate) use problem::Fault;
+pub use problem::Problem;
+use problem::Quoted;
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatName, Language, RelationName, TypeName};
 use quorate_core::schema::Schema;
 pub use scim_settings::ScimSettings;
 use serde_json::Value as Json;
+pub use table_name::TableName;
 use template::{ColumnLookup, Template, TupleTemplate};
 
 mod binder;
 mod condition;
 mod parser;
+mod problem;
+mod schema_validation;
 mod scim_settings;
+mod table_name;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -202,32 +206,5 @@ impl fmt::Display for Entry {
             ContextValue::Constant(json) => write!(f, " {name:?} is {json}"),
             ContextValue::Template { template, .. } => write!(f, " {name:?} from {:?}", template.to_string()),
         })
-    }
-}
-
-// The names of tables.
-
-/// A table by its schema and its name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TableName {
-    /// The schema of the database: `public`, unless another one is given.
-    pub schema: String,
-    /// The name within the schema.
-    pub name: String,
-}
-
-impl TableName {
-    /// Parses `folders` or `hr.staff`.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let (schema, name) = text.split_once('.').unwrap_or(("public", text));
-        let is_name = |name: &str| (1..=63).contains(&name.len()) && !name.contains('\0');
-        (is_name(schema) && is_name(name)).then(|| Self { schema: schema.to_owned(), name: name.to_owned() })
-    }
-}
-
-impl fmt::Display for TableName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.schema, self.name)
     }
 }

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::parser::{Node, Quoted, Reader};
+use super::parser::{Node, Reader};
+use super::problem::Quoted;
 use super::template::{Part, TupleTemplate};
 use super::{Entry, TableMapping, TableName};
 

@@ -5,7 +5,7 @@ use std::fmt;
 
 use quorate_core::model::{NameError, ObjectId, RelationName, TypeName, escape_id, needs_escape};
 
-use super::parser::{Fault, Quoted};
+use super::problem::{Fault, Quoted};
 use crate::mapping::TableName;
 
 /// A part of an id.

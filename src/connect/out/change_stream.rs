@@ -1,4 +1,5 @@
 //! Passes changes of the cluster to a target until something fails. Never sends more at once than the target accepts.
+//! Also defines what a target receives, and measures how far it is behind.
 
 use std::collections::BTreeSet;
 use std::future::Future;

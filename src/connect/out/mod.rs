@@ -102,7 +102,9 @@ impl OutputConnector {
             };
             let Err(trouble) = ended else { return Ok(()) };
             if metrics.progress() != before {
-                (pause, setup_pause, has_worked) = (FIRST_PAUSE, SETUP_PAUSE, true);
+                pause = FIRST_PAUSE;
+                setup_pause = SETUP_PAUSE;
+                has_worked = true;
             }
             metrics.failures.inc();
             let wait = match &trouble {

@@ -171,7 +171,8 @@ impl<'m> Webhook<'m> {
             let body = format!("{{\"name\":\"{}\",\"events\":[{}]}}", self.name, events.join(","));
             self.send(&id, body.into()).await?;
             self.metrics.deliveries.inc();
-            (record.taken, record.sending) = (end, None);
+            record.taken = end;
+            record.sending = None;
         }
         Ok(record)
     }
@@ -232,13 +233,15 @@ impl Target for Webhook<'_> {
         };
         // After an error, this object is discarded: the next one starts from the stored record.
         let mut record = self.deliver(record).await?;
-        (record.queue.length, record.taken) = (0, 0);
+        record.queue.length = 0;
+        record.taken = 0;
         record.current_at = age.map(before).or(record.current_at);
         self.keep.put(&record)?;
         self.queue.cut(0).map_err(unusable(&self.queue_path))?;
         let zookie = record.zookie.clone();
         let settings = record.settings.clone();
-        (self.record, self.reached) = (Some(record), Some(OutputPosition { zookie, settings, age }));
+        self.record = Some(record);
+        self.reached = Some(OutputPosition { zookie, settings, age });
         Ok(())
     }
 }

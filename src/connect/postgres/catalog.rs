@@ -1,9 +1,10 @@
 //! Reads the mapped tables from the database's catalog, and checks whether following them is safe. A publication makes
 //! updates fail in a table without a key, so this is checked before a publication is created.
 
-use super::connection::{Connection, PostgresError, Row};
-use super::statement::{identifier, literal, table_identifier};
-use super::tables::kind_named;
+use super::column_types::kind_named;
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
+use super::quoting::{identifier, literal, table_identifier};
 use crate::mapping::{Mapping, Problem, TableName};
 use crate::row::{Column, ColumnKind};
 

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use super::connection::PostgresError;
+use super::column_types::{LAST_BUILT_IN, bind, kind_named, kind_of};
+use super::error::PostgresError;
 use super::pgoutput::{Lsn, Message, OldRow, Relation, decode};
-use super::tables::{LAST_BUILT_IN, bind, kind_named, kind_of};
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, Mapping, TableName};
 use crate::row::{Column, ColumnKind, ColumnValue, RowKey};
@@ -52,7 +52,7 @@ impl FollowedTables {
     }
 }
 
-/// A deliberate bug: the stream finds tables by their names. See `src/server/mutants.rs`.
+/// A deliberate bug: the stream finds tables by their names. See `src/runtime/mutants.rs`.
 fn is_known_by_name() -> bool {
     cfg!(feature = "mutants") && std::env::var("QUORATE_MUTANT").is_ok_and(|mutant| mutant == "tables-by-name")
 }
@@ -181,7 +181,8 @@ impl BatchBuilder {
         };
         if let Some(last) = last.filter(fits) {
             last.changes.append(changes);
-            (last.end, last.time) = (Some(end), time);
+            last.end = Some(end);
+            last.time = time;
         } else {
             self.ready.push_back(Batch { changes, emptied: None, end: Some(end), time });
         }
@@ -318,5 +319,4 @@ impl Table {
 }
 
 #[cfg(test)]
-#[path = "change_batches_tests.rs"]
 mod tests;

@@ -5,9 +5,11 @@
 //! ones. It ends with the page, so that VACUUM never waits.
 
 use super::catalog::key_index;
-use super::connection::{Connection, PostgresError, Row};
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
 use super::pgoutput::{Lsn, end_of_record, parse_lsn};
-use super::statement::{array, identifier, literal, table_identifier};
+use super::quoting::{identifier, literal, table_identifier};
+use super::statement::array;
 use super::stream_journal::VisibleTransactions;
 use super::tables::{Table, Tables};
 use crate::mapping::TableName;

@@ -1,4 +1,5 @@
-//! Follows a database: first a snapshot of the mapped tables, then every change until it is stopped.
+//! Follows a database: validates the server, the tables and the publication, opens the source, and then stores a
+//! snapshot of the mapped tables, then every change until it is stopped.
 //!
 //! The server is allowed to discard only what the cluster has stored. So the slot never holds more than the changes in
 //! progress, the server can shut down at any time, and if this process dies, the next one continues at the cluster's
@@ -13,8 +14,9 @@ use super::address::Address;
 use super::catalog::{ServerObjects, judge_server, publish};
 use super::change_batches::BatchBuilder;
 use super::comparison::RowComparison;
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
 use super::ddl_detection::DdlDetector;
+use super::error::PostgresError;
 use super::ingest::{Database, DatabaseIngester};
 use super::initial_load::{InitialLoad, OvertakenRows};
 use super::open_transactions::wait_for_slot;
@@ -121,7 +123,8 @@ impl Connector for PostgresConnector {
             never = comparison => match never {},
             altered = followed.altered(&self.address, tables, names) => Err(altered.into()),
         };
-        (progress.has_all, progress.follows) = (are_all_stored.is_cancelled(), are_all_stored.is_cancelled());
+        progress.has_all = are_all_stored.is_cancelled();
+        progress.follows = are_all_stored.is_cancelled();
         ended?.hold.release().await;
         Ok(())
     }

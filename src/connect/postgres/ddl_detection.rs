@@ -16,9 +16,10 @@ use tokio::sync::Notify;
 use super::address::Address;
 use super::catalog::{ServerObjects, publish, setting};
 use super::comparison_requests::ComparisonRequests;
-use super::connection::{Connection, PostgresError, Row};
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
 use super::position::CatalogDigest;
-use super::statement::literal;
+use super::quoting::literal;
 use super::tables::Tables;
 use crate::mapping::TableName;
 
@@ -160,7 +161,8 @@ impl DdlDetector {
         }
         let mut state = self.state();
         state.digest = digest(&self.names, &found);
-        (state.entries, state.trouble) = (found, trouble);
+        state.entries = found;
+        state.trouble = trouble;
         Ok(())
     }
 

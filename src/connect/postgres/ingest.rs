@@ -127,7 +127,8 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         self.source.server = self.source.journal.server().max(self.source.server);
         if let Some(ComparisonSummary { rows, repairs }) = self.source.journal.take_ended() {
             let findings = &mut self.hold.findings;
-            (findings.compared_at, findings.compared_rows) = (now(), rows);
+            findings.compared_at = now();
+            findings.compared_rows = rows;
             findings.differences = repairs.differences;
         }
         match work {

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
+use super::error::PostgresError;
 use super::pgoutput::Lsn;
 use super::replication_slot::ExportedSnapshot;
 use super::tables::{Table, Tables};

@@ -4,7 +4,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::address::Address;
-use super::connection::{Connection, PostgresError, Row};
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};

@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorate_convert::Zookie;
 
 use super::address::Address;
-use super::connection::{Connection, PostgresError, Row};
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
+use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
-use super::statement::{Values, identifier, literal};
+use super::statement::Values;
 use crate::error::ConnectorError;
 
 /// The position of an output: everything up to this state was written.
@@ -130,7 +132,8 @@ impl PositionTable {
             return Err(ConnectorError::Later(POOLED.to_owned()));
         }
         self.connection.query("COMMIT").await?;
-        (self.is_open, self.reached) = (false, Some(reached));
+        self.is_open = false;
+        self.reached = Some(reached);
         Ok(())
     }
 

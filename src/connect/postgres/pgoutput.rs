@@ -1,7 +1,7 @@
 //! The messages of `pgoutput`, PostgreSQL's own plugin for logical replication (protocol version 1: whole transactions,
 //! in the order of their commits, without those that were rolled back).
 
-use super::connection::PostgresError;
+use super::error::PostgresError;
 use crate::row::ColumnValue;
 
 /// A position in the server's log.

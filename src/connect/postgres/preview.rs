@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::address::Address;
 use super::catalog::judge_server;
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
+use super::error::PostgresError;
 use super::tables::{MappingMismatch, Tables};
 use crate::mapping::{Mapping, Problem};
-use crate::row_relationships::{Preview, TablePreview};
+use crate::preview::{Preview, TablePreview};
 
 /// How many rows of each table are read.
 const ROWS: usize = 10;

@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::change_batches::BatchBuilder;
-use super::connection::{Connection, Message, PostgresError};
+use super::connection::{Connection, Message};
+use super::error::PostgresError;
 use super::ingest::{DatabaseIngester, IngestStep};
 use super::initial_load::SnapshotRows;
 use super::pgoutput::{Lsn, ReplicationMessage, confirmation};

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
+use super::error::PostgresError;
 use super::pgoutput::{Lsn, parse_lsn};
-use super::statement::{identifier, literal};
+use super::quoting::{identifier, literal};
 
 /// How long a slot may stay in use after another connector took over from its user, who notices that at the next call
 /// to the cluster; and how often to look.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
+use super::error::PostgresError;
 use super::pgoutput::Lsn;
 use super::position::DatabasePosition;
 use super::replication_slot::{ServerIdentity, identify};

@@ -1,7 +1,7 @@
 //! Statements with parameters, by the extended protocol: the value of a parameter never becomes part of the SQL.
 
-use super::connection::{Connection, PostgresError, Row};
-use crate::mapping::TableName;
+use super::connection::{Connection, Row};
+use super::error::PostgresError;
 
 /// The values of one run, as text; `None` is NULL.
 pub(crate) type Values = Vec<Option<String>>;
@@ -101,23 +101,6 @@ pub(crate) fn array<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> Op
     }
     text.push('}');
     Some(text)
-}
-
-// Texts and names as they stand in SQL.
-
-/// `text` as an SQL string.
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
-/// `text` as an SQL name.
-pub(super) fn identifier(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
-}
-
-/// The name of `table`, with its schema.
-pub(super) fn table_identifier(table: &TableName) -> String {
-    format!("{}.{}", identifier(&table.schema), identifier(&table.name))
 }
 
 #[cfg(test)]

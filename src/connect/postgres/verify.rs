@@ -11,7 +11,8 @@ use std::sync::Arc;
 use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
-use super::connection::{Connection, PostgresError};
+use super::connection::Connection;
+use super::error::PostgresError;
 use super::pgoutput::{Lsn, end_of_record, parse_lsn};
 use super::tables::{Table, Tables};
 use crate::cluster_api::ConnectorApi;

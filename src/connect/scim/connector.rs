@@ -12,7 +12,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use quorate_wire::quorate::v1::{self as wire, row_change};
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::attributes::ResourceKind;
@@ -21,7 +21,7 @@ use super::leavers::{Leavers, RevocationApi};
 use super::message::{ScimError, ScimRequest, ScimResponse, shown};
 use super::operations::{Operations, check_version, is_write, split};
 use super::position::{LINEAGE, ScimPosition, incomplete};
-use super::server::{ScimEndpoint, Server};
+use super::server::{Job, ScimEndpoint, Server};
 use super::tables::{ScimTables, restore, row_of};
 use crate::cluster_api::{ClusterError, ConnectorApi};
 use crate::error::ConnectorError;
@@ -38,13 +38,6 @@ const READ_ROWS: u32 = 2_000;
 const QUEUED: usize = 256;
 /// The time between two looks whether somebody has confirmed.
 const LOOK: Duration = Duration::from_secs(1);
-
-/// A request that waits for its turn.
-pub(super) struct Job {
-    pub(super) request: ScimRequest,
-    /// Gets the response, and a zookie if the request may have revoked something. Dropped if the outcome is unknown.
-    pub(super) answer: oneshot::Sender<(ScimResponse, Option<String>)>,
-}
 
 /// What to serve, and where.
 pub struct ScimConnector {
@@ -117,7 +110,8 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
         let mut queue = self.queue.lock().await;
         let ended = async {
             session.begin(&opened, again.is_some()).await?;
-            (progress.has_all, progress.follows) = (true, true);
+            progress.has_all = true;
+            progress.follows = true;
             self.server.holds(true);
             session.serve(&mut queue, stop).await
         };
@@ -157,9 +151,11 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                 _ => true,
             };
             if is_asked || opened.reasons().any(begins_round) {
-                (self.position.round, self.hold.findings.incomplete) = (self.position.round + 1, true);
+                self.position.round = self.position.round + 1;
+                self.hold.findings.incomplete = true;
             }
-            (self.position.is_deriving, self.is_settled) = (true, false);
+            self.position.is_deriving = true;
+            self.is_settled = false;
             self.hold.begin_reconcile(self.hold.findings.within(self.position.to_bytes())).await?;
         }
         self.load().await?;
@@ -374,7 +370,8 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             let changed = self.directory.take_changed();
             self.store(changed).await?;
         }
-        (self.hold.findings.incomplete, self.hold.findings.unconfirmed) = (false, 0);
+        self.hold.findings.incomplete = false;
+        self.hold.findings.unconfirmed = 0;
         self.store(BTreeSet::new()).await?;
         (self.tell)(ConnectorEvent::Note(format!(
             "the source is complete; {} rows did not come, and were removed",

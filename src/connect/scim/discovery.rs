@@ -4,8 +4,7 @@
 use serde_json::{Value, json};
 
 use super::attributes::{Attribute, ENTERPRISE, ResourceKind, ValueType, named};
-use super::message::ScimResponse;
-use super::operations::PAGE;
+use super::message::{PAGE, ScimResponse};
 
 const CORE: &str = "urn:ietf:params:scim:schemas:core:2.0";
 

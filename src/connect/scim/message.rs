@@ -5,6 +5,9 @@ use axum::body::Bytes;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
+/// The most resources in a page.
+pub(super) const PAGE: usize = 1_000;
+
 /// A request of the provider.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ScimRequest {

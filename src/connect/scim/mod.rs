@@ -30,5 +30,5 @@ pub use connector::ScimConnector;
 pub use leavers::RevocationApi;
 pub use position::describe;
 pub use preview::preview;
-pub use server::{BearerTokens, ScimEndpoint};
+pub use server::{BearerTokens, ScimEndpoint, TokenFileError};
 pub use tables::ScimTables;

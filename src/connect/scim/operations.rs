@@ -10,12 +10,10 @@ use super::attributes::{ENTERPRISE, ResourceKind};
 use super::directory::{Directory, Resource, RowId};
 use super::discovery;
 use super::filter::{Filter, Path};
-use super::message::{ScimError, ScimRequest, ScimResponse, field, shown};
+use super::message::{PAGE, ScimError, ScimRequest, ScimResponse, field, shown};
 use super::patch::Draft;
 use super::tables::{ScimTables, content};
 
-/// The most resources in a page.
-pub(super) const PAGE: usize = 1_000;
 const USUAL_PAGE: usize = 100;
 /// The most attributes that a request asks for, or excludes.
 const SELECTED: usize = 100;

@@ -10,9 +10,9 @@ use super::message::ScimRequest;
 use super::operations::Operations;
 use super::server::new_id;
 use super::tables::{ScimTables, place};
-use crate::mapping::TableName;
+use crate::mapping::{RowError, TableName};
+use crate::preview::{Preview, TablePreview};
 use crate::row::RowKey;
-use crate::row_relationships::{Preview, TablePreview};
 
 /// A user and a group as each provider creates them, with the attribute mappings that the manual asks for.
 fn samples() -> [(&'static str, Value, Value); 2] {
@@ -56,7 +56,7 @@ pub fn preview(tables: &ScimTables) -> Preview {
         for (row, error) in rows.iter().zip(errors.into_iter().chain([None])) {
             let Some(given) = error.map(Err).or_else(|| tables.relationships(&directory, row)) else { continue };
             let table = TableName::parse(place(row).0).expect("the names of these tables are short");
-            let sample = (RowKey::new([provider]), given);
+            let sample = (RowKey::new([provider]), given.map_err(RowError));
             match seen.iter_mut().find(|known| known.table == table) {
                 Some(known) => known.rows.push(sample),
                 None => seen.push(TablePreview { table, rows: vec![sample] }),

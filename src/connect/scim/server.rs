@@ -20,7 +20,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::connector::Job;
 use super::forward::{NoResponse, Peer};
 use super::leavers::RevocationApi;
 use super::message::{ScimError, ScimRequest, ScimResponse};
@@ -61,16 +60,24 @@ pub struct BearerTokens {
     hashes: Mutex<Vec<blake3::Hash>>,
 }
 
+/// Why the file of [`BearerTokens`] cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use {}: {problem}", file.display())]
+pub struct TokenFileError {
+    file: PathBuf,
+    problem: String,
+}
+
 impl BearerTokens {
     /// Reads the file.
-    pub fn load(file: &Path) -> Result<Self, String> {
+    pub fn load(file: &Path) -> Result<Self, TokenFileError> {
         let tokens = Self { file: file.to_owned(), hashes: Mutex::default() };
         tokens.reload().map(|()| tokens)
     }
 
     /// Reads the file again. After an error, the tokens of before stay.
-    fn reload(&self) -> Result<(), String> {
-        let refuse = |problem: String| format!("cannot use {}: {problem}", self.file.display());
+    fn reload(&self) -> Result<(), TokenFileError> {
+        let refuse = |problem: String| TokenFileError { file: self.file.clone(), problem };
         let bytes = text_encoding::bytes_from_file(&self.file).map_err(|error| refuse(error.to_string()))?;
         let text = String::from_utf8_lossy(&bytes);
         let tokens: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -105,6 +112,13 @@ pub struct ScimEndpoint {
     pub certificate: Option<Arc<Certificate>>,
     /// Who may call.
     pub tokens: BearerTokens,
+}
+
+/// A request that waits for its turn.
+pub(super) struct Job {
+    pub(super) request: ScimRequest,
+    /// Gets the response, and a zookie if the request may have revoked something. Dropped if the outcome is unknown.
+    pub(super) answer: oneshot::Sender<(ScimResponse, Option<String>)>,
 }
 
 /// What all requests share.
@@ -190,9 +204,8 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             loop {
                 tokio::time::sleep(RELOAD).await;
                 let certificate = self.endpoint.certificate.as_ref().and_then(|certificate| certificate.reload().err());
-                for problem in
-                    self.endpoint.tokens.reload().err().into_iter().chain(certificate.map(|error| error.to_string()))
-                {
+                let tokens = self.endpoint.tokens.reload().err().map(|error| error.to_string());
+                for problem in tokens.into_iter().chain(certificate.map(|error| error.to_string())) {
                     tell(ConnectorEvent::Trouble(format!("{problem}; what was read before stays in use")));
                 }
             }

@@ -8,7 +8,7 @@ use quorate_audit::{AuditOptions, AuditPolicy, AuditTarget, CollectorOptions, Na
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
-use super::{ConfigError, invalid};
+use super::{ConfigError, ValueError, invalid};
 
 /// The target of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,15 +28,17 @@ impl AuditFile {
 }
 
 impl FromStr for AuditFile {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         match text {
             Self::OFF => Ok(Self::Off),
             Self::STDOUT => Ok(Self::Stdout),
             path if path.starts_with('/') || path.starts_with('.') => Ok(Self::At(PathBuf::from(path))),
             // A word meant as a switch must not become a file name.
-            _ => Err(format!("write {} or {}, or a path that begins with / or ./", Self::OFF, Self::STDOUT)),
+            _ => {
+                Err(ValueError(format!("write {} or {}, or a path that begins with / or ./", Self::OFF, Self::STDOUT)))
+            }
         }
     }
 }
@@ -52,9 +54,9 @@ impl fmt::Display for AuditFile {
 }
 
 impl TryFrom<String> for AuditFile {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         text.parse()
     }
 }

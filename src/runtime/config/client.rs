@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::listener_rules::{TlsPaths, check_addresses, check_exposure, parse_listen};
 use super::section::section;
-use super::{ConfigError, invalid};
+use super::{ConfigError, ValueError, invalid};
 use crate::security::TlsFiles;
 
 section! {
@@ -58,11 +58,12 @@ impl ClientSection {
 }
 
 /// Checks a key that clients will present. The error does not contain it.
-pub fn parse_key(key: &str) -> Result<String, String> {
+pub fn parse_key(key: &str) -> Result<String, ValueError> {
     // A key travels in an HTTP header, which loses spaces at its ends, and a comma divides keys in QUORATE_KEYS.
     let is_fitting = |byte: u8| (b' '..=b'~').contains(&byte) && byte != b',';
     if key.is_empty() || key.trim() != key || !key.bytes().all(is_fitting) {
-        return Err("a key consists of ASCII characters, without commas and without spaces at its ends".to_owned());
+        const FORM: &str = "a key consists of ASCII characters, without commas and without spaces at its ends";
+        return Err(ValueError(FORM.to_owned()));
     }
     Ok(key.to_owned())
 }

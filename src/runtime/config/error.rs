@@ -34,6 +34,11 @@ pub enum ConfigError {
     },
 }
 
+/// A text that is not a valid value of a setting. The message says how to write one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ValueError(pub(super) String);
+
 /// Creates a [`ConfigError::Invalid`].
 pub(super) fn invalid(key: &str, problem: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { key: key.to_owned(), problem: problem.into() }

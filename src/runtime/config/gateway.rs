@@ -1,4 +1,4 @@
-//! `[gateway]`: the JSON gateway.
+//! `[gateway]` and `[console]`: the JSON gateway and the web console, each on an optional listener.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::listener_rules::parse_listen;
 use super::section::section;
-use super::{ConfigError, invalid};
+use super::{ConfigError, ValueError, invalid};
 
 /// The address of an optional listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,13 +35,13 @@ impl OptionalListen {
 }
 
 impl FromStr for OptionalListen {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text == Self::OFF {
             return Ok(Self::Off);
         }
-        parse_listen(text).map(Self::At).map_err(|form| format!("{form}; or {}", Self::OFF))
+        parse_listen(text).map(Self::At).map_err(|form| ValueError(format!("{form}; or {}", Self::OFF)))
     }
 }
 
@@ -55,9 +55,9 @@ impl fmt::Display for OptionalListen {
 }
 
 impl TryFrom<String> for OptionalListen {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         text.parse()
     }
 }
@@ -89,15 +89,13 @@ section! {
 impl GatewaySection {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         self.address().map_err(|form| invalid("gateway.advertise", format!("is {:?}; {form}", self.advertise)))?;
-        let refuse = |problem: String| invalid("gateway.allowed_origins", format!("has {problem}"));
+        let refuse = |problem: ValueError| invalid("gateway.allowed_origins", format!("has {problem}"));
         self.allowed_origins.iter().try_for_each(|text| parse_origin(text).map(drop).map_err(refuse))
     }
-}
 
-impl GatewaySection {
     /// The address where clients reach the gateway, if it is configured.
-    pub fn address(&self) -> Result<Option<PublicAddress>, String> {
-        if self.advertise.is_empty() { Ok(None) } else { self.advertise.parse().map(Some) }
+    pub fn address(&self) -> Result<Option<PublicAddress>, ValueError> {
+        if self.advertise.is_empty() { Ok(None) } else { self.advertise.parse().map(Some).map_err(ValueError) }
     }
 }
 
@@ -105,7 +103,7 @@ impl GatewaySection {
 pub const ANY_ORIGIN: &str = "*";
 
 /// Parses the origin of a page as browsers write it (RFC 6454, section 6.2), or [`ANY_ORIGIN`].
-pub fn parse_origin(text: &str) -> Result<String, String> {
+pub fn parse_origin(text: &str) -> Result<String, ValueError> {
     let is_scheme = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-.".contains(&b);
     let is_host = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-._:[]".contains(&b);
     let is_origin = text.split_once("://").is_some_and(|(scheme, host)| {
@@ -115,10 +113,10 @@ pub fn parse_origin(text: &str) -> Result<String, String> {
     if is_origin || text == ANY_ORIGIN {
         return Ok(text.to_owned());
     }
-    Err(format!(
+    Err(ValueError(format!(
         "{text:?}, which is not an origin; write it as browsers do, https://HOST or http://HOST:PORT, in lower case \
          and without a path, or {ANY_ORIGIN} for all"
-    ))
+    )))
 }
 
 // `[console]`: the web console.

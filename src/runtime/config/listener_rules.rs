@@ -1,4 +1,5 @@
-//! Rules for each pair of a listening and an advertised address.
+//! Rules for the settings of every listener: its listening and advertised addresses, its certificate, and when it may
+//! serve without TLS.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `[cache]`: memory for copies of data in the database.
+//! `[cache]` and `[store]`: the memory for copies of data in the database, and for RocksDB.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use std::{fmt, fs};
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
-use super::{ConfigError, invalid};
+use super::{ConfigError, ValueError, invalid};
 
 /// An amount of memory: a part of what the process may use, or in MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,23 +46,23 @@ impl MemorySize {
 }
 
 impl FromStr for MemorySize {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let wrong =
             || format!("write 0% to {MAX_PERCENT}% of the memory, or 0 to {MAX_MIB} for MiB, for example 25% or 512");
         let found = match text.strip_suffix('%') {
             Some(percent) => percent.parse().ok().filter(|percent| *percent <= MAX_PERCENT).map(Self::Percent),
             None => text.parse().ok().filter(|mib| *mib <= MAX_MIB).map(Self::Mib),
         };
-        found.ok_or_else(wrong)
+        found.ok_or_else(wrong).map_err(ValueError)
     }
 }
 
 impl TryFrom<MemoryText> for MemorySize {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(written: MemoryText) -> Result<Self, String> {
+    fn try_from(written: MemoryText) -> Result<Self, ValueError> {
         match written {
             MemoryText::Number(mib) => mib.to_string().parse(),
             MemoryText::Text(text) => text.parse(),

@@ -22,8 +22,8 @@ mod tests;
 
 pub use audit::{AuditFile, AuditOverrides, AuditSection};
 pub use client::{ClientOverrides, ClientSection, parse_key};
-pub use error::ConfigError;
 use error::invalid;
+pub use error::{ConfigError, ValueError};
 pub use gateway::{
     ANY_ORIGIN, ConsoleOverrides, ConsoleSection, GatewayOverrides, GatewaySection, OptionalListen, parse_origin,
 };

@@ -1,5 +1,6 @@
 //! The whole configuration of a node: the precedence of its sources (flags over environment over file over defaults),
-//! the rules between its values, and its printed form.
+//! the rules between its values, and its printed form. Also the section `[node]`, and the reading of environment
+//! variables.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};

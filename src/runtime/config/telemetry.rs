@@ -1,4 +1,5 @@
-//! `[traces]`: traces of requests for a collector.
+//! `[traces]`, `[log]` and `[metrics]`: traces of requests for a collector, the node's log, and the endpoint for
+//! monitoring.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
-use super::{ConfigError, OptionalListen, invalid};
+use super::{ConfigError, OptionalListen, ValueError, invalid};
 use crate::telemetry::TraceOptions;
 
 /// A fraction, stored in millionths so that values can be compared.
@@ -27,11 +28,11 @@ impl Ratio {
 }
 
 impl TryFrom<f64> for Ratio {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(value: f64) -> Result<Self, String> {
+    fn try_from(value: f64) -> Result<Self, ValueError> {
         if !(0.0..=1.0).contains(&value) {
-            return Err(Self::FORM.to_owned());
+            return Err(ValueError(Self::FORM.to_owned()));
         }
         // Between 0 and a million.
         Ok(Self((value * Self::WHOLE).round() as u32))
@@ -45,10 +46,10 @@ impl From<Ratio> for f64 {
 }
 
 impl FromStr for Ratio {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        text.parse::<f64>().map_err(|_| Self::FORM.to_owned())?.try_into()
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        text.parse::<f64>().map_err(|_| ValueError(Self::FORM.to_owned()))?.try_into()
     }
 }
 

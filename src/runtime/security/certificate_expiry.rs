@@ -106,7 +106,8 @@ mod tests {
 
     fn params(until: Duration, authority: bool) -> CertificateParams {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
-        (params.not_before, params.not_after) = (UNIX_EPOCH.into(), (UNIX_EPOCH + until).into());
+        params.not_before = UNIX_EPOCH.into();
+        params.not_after = (UNIX_EPOCH + until).into();
         if authority {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         }

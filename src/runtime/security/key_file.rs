@@ -64,6 +64,11 @@ pub enum KeyFileError {
     },
 }
 
+/// Why a key file cannot have an entry, or a name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct KeyEntryError(String);
+
 enum ChangeError {
     Io(io::Error),
     Malformed(String),
@@ -177,8 +182,8 @@ impl KeyEntry {
     }
 
     /// Checks that a key file can have this entry.
-    pub fn check(&self) -> Result<(), String> {
-        parse(&self.to_toml()).map(drop)
+    pub fn check(&self) -> Result<(), KeyEntryError> {
+        parse(&self.to_toml()).map(drop).map_err(KeyEntryError)
     }
 
     /// Adds the entry to the key file at `path`, which must not have an entry of that name. Creates the file if it is
@@ -227,15 +232,14 @@ impl KeyEntry {
     }
 
     /// Whether `name` can be the name of a key.
-    pub fn check_name(name: &str) -> Result<(), String> {
+    pub fn check_name(name: &str) -> Result<(), KeyEntryError> {
         let usable = name.bytes().all(|b| b.is_ascii_graphic());
         if usable && (1..=LONGEST_NAME).contains(&name.len()) {
             return Ok(());
         }
-        Err(format!(
-            "{name:?} is not a valid name for a key: use 1 to {LONGEST_NAME} visible ASCII characters, without \
-                     spaces"
-        ))
+        Err(KeyEntryError(format!(
+            "{name:?} is not a valid name for a key: use 1 to {LONGEST_NAME} visible ASCII characters, without spaces"
+        )))
     }
 }
 
@@ -295,7 +299,7 @@ fn parse_all(text: &str) -> Result<Content, String> {
     }
     let mut known = Vec::with_capacity(file.key.len());
     for entry in file.key {
-        KeyEntry::check_name(&entry.name)?;
+        KeyEntry::check_name(&entry.name).map_err(|error| error.0)?;
         let name = &entry.name;
         if known.iter().any(|(other, _): &(KeyEntry, _)| other.name == *name) {
             return Err(format!("has two keys named {name}; to replace a key, give the new key another name"));

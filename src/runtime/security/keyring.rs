@@ -2,20 +2,16 @@
 //! Keys may also remain in the environment and the arguments of the process, which this module cannot change.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use quorate_core::model::{Error, KeyBinding, SourceName, StoreRef, TypeName};
-use serde::{Deserialize, Serialize};
 
 use super::key_file::KeyFileError;
 use super::key_use::{LastUse, now_s};
 use super::tokens::TokenRing;
-use super::{KeyEntry, KeyUses, RateLimits, TokenIdentity, Usage, key_file, scope_limits};
+use super::{Denied, KeyEntry, KeyHolder, KeyUses, PointQuota, RateLimits, Scope, Usage, key_file, scope_limits};
 use crate::log_warn;
 
 /// The keys and tokens that clients may present, with their rights.
@@ -43,47 +39,6 @@ struct HashedKey {
     last_use: Arc<LastUse>,
     /// Its scopes, and its rights in each.
     holders: Vec<(Scope, KeyHolder)>,
-}
-
-/// The holder of a presented key, with its rights in one scope, and the key's use so far.
-#[derive(Debug, Clone)]
-pub struct KeyHolder {
-    /// The name of the key; for a token `token SUBJECT of ISSUER`, which no key can have.
-    pub name: Arc<str>,
-    /// Who holds the token; `None` for a key.
-    pub token: Option<Arc<TokenIdentity>>,
-    /// The current use of the key's limits.
-    pub usage: Arc<Usage>,
-    /// The stores that the key may access; `None` for all of them, and the cluster.
-    pub stores: Option<Arc<[StoreRef]>>,
-    /// The sources that the key may connect; `None` for all of them.
-    pub sources: Option<Arc<[SourceName]>>,
-    /// The limits on the key's enforcement points.
-    pub points: Arc<PointQuota>,
-    /// The types and calls that the key is limited to.
-    pub binding: KeyBinding,
-}
-
-impl KeyHolder {
-    /// The holder of a key that is bound to nothing, and not used yet.
-    #[must_use]
-    pub fn unbound(name: &str, allowance: RateLimits) -> Self {
-        Self {
-            name: name.into(),
-            token: None,
-            usage: Arc::new(Usage::new(allowance)),
-            stores: None,
-            sources: None,
-            points: Arc::default(),
-            binding: KeyBinding::default(),
-        }
-    }
-
-    /// The holder in a message: `the key billing`.
-    #[must_use]
-    pub fn who(&self) -> String {
-        format!("the {}{}", if self.token.is_some() { "" } else { "key " }, self.name)
-    }
 }
 
 impl HashedKey {
@@ -150,33 +105,6 @@ pub enum KeyringError {
     File(#[from] KeyFileError),
 }
 
-/// The reason to refuse a caller.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Denied {
-    /// No key was presented.
-    Missing,
-    /// The presented key is unknown.
-    Wrong,
-    /// The key is known, but lacks a scope.
-    Scope {
-        /// The name of the key.
-        name: Arc<str>,
-        /// The missing scope.
-        needs: Scope,
-    },
-    /// The token is invalid, or cannot be verified now.
-    Token(Error),
-    /// The token is valid, but no grant gives it a scope.
-    TokenScope {
-        /// The name of its holder.
-        name: Arc<str>,
-        /// Who holds it.
-        token: Arc<TokenIdentity>,
-        /// The missing scope.
-        needs: Scope,
-    },
-}
-
 impl Keyring {
     /// Creates a keyring of `keys`, which have all rights, and of the keys in `file`.
     pub fn new<K: AsRef<str>>(keys: &[K], file: Option<PathBuf>) -> Result<Self, KeyringError> {
@@ -233,7 +161,8 @@ impl Keyring {
         let mut tokens = None;
         let mut has_issuers = false;
         if let Some(file) = &self.file {
-            let (current, (keys, issuers)) = (self.current.read().clone(), key_file::read_all(file)?);
+            let current = Arc::clone(&self.current.read());
+            let (keys, issuers) = key_file::read_all(file)?;
             for (entry, hash) in keys {
                 if self.fixed.iter().any(|fixed| fixed.hash == hash) {
                     return Err(KeyringError::Twice(entry.name));
@@ -327,7 +256,8 @@ impl Keyring {
         self.record.lock().folder = Some(folder.to_owned());
         self.keep_issuer_keys();
         let Some(saved) = KeyUses::read(folder) else { return };
-        let (current, tokens) = (Arc::clone(&self.current.read()), self.tokens());
+        let current = Arc::clone(&self.current.read());
+        let tokens = self.tokens();
         for (name, last_use) in current.iter().map(|known| (&*known.name, &known.last_use)).chain(tokens.last_uses()) {
             last_use.note(saved.last_used.get(name).copied().unwrap_or_default());
         }
@@ -351,61 +281,6 @@ impl Keyring {
 impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Keyring({} keys)", self.current.read().len())
-    }
-}
-
-// The scopes of keys.
-
-/// A kind of call. None implies another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Scope {
-    /// Checks, lookups and watches; reading relationships and the schema.
-    Read,
-    /// Writing and deleting relationships.
-    Write,
-    /// Writing the schema and its versions; shadows, which show requests of others; sources and counters.
-    Schema,
-    /// Administration of the cluster: members, snapshots, floors, stores; backups, which contain everything.
-    Admin,
-    /// Sending what sources of relationships have, and reading their rows. Writes what the source owns, and nothing
-    /// else.
-    Connect,
-    /// Being an enforcement point: writes may wait for one.
-    Edge,
-    /// Suspending subjects, and resuming them.
-    Suspend,
-    /// Questions about the past, which floors do not restrict.
-    Audit,
-}
-
-impl Scope {
-    /// All of them.
-    pub const ALL: [Self; 8] =
-        [Self::Read, Self::Write, Self::Schema, Self::Admin, Self::Connect, Self::Edge, Self::Suspend, Self::Audit];
-}
-
-/// The limits on the enforcement points of a key with [`Scope::Edge`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct PointQuota {
-    /// The resource types that its enforcement points decide about; `None` for all.
-    pub types: Option<Arc<[TypeName]>>,
-    /// The maximum number registered with the key at the same time; `None` for the limit of the cluster.
-    pub most: Option<NonZeroU32>,
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Schema => "schema",
-            Self::Admin => "admin",
-            Self::Connect => "connect",
-            Self::Edge => "edge",
-            Self::Suspend => "suspend",
-            Self::Audit => "audit",
-        })
     }
 }
 

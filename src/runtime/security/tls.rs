@@ -210,7 +210,8 @@ mod tests {
         };
         let issue = |from: std::time::SystemTime, until: std::time::SystemTime| {
             let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
-            (params.not_before, params.not_after) = (from.into(), until.into());
+            params.not_before = from.into();
+            params.not_after = until.into();
             let key = rcgen::KeyPair::generate().expect("a key");
             let certificate = params.signed_by(&key, &authority).expect("a certificate");
             let file = |name: &str| folder.0.path().join(name);

@@ -5,6 +5,7 @@
 //! Each transaction in the database brings the tables to the state of one index of the log.
 
 mod refresh;
+mod rows;
 mod sets;
 mod subject_evaluation;
 mod table_plan;
@@ -25,7 +26,8 @@ use quorate_wire::quorate::v1::{FollowScope, PointQuestion};
 pub use table_plan::{TableKind, TablePlan};
 pub use tables::function_name;
 
-use self::refresh::{RefreshScope, RowBatch, work};
+use self::refresh::{RefreshScope, work};
+use self::rows::RowBatch;
 use self::table_plan::TablePlans;
 use self::tables::{Tables, judge_names};
 use super::change_stream::{LagMeter, OutputRun, index};
@@ -49,10 +51,16 @@ pub(super) struct Permissions<'p> {
     pub(super) most_rows: u64,
 }
 
-/// The tables for `questions`, or why a permission cannot be a table.
-pub fn shapes(schema: &Schema, questions: &[Question]) -> Result<Vec<TablePlan>, String> {
-    let shapes = TablePlans::of(schema, questions)?.all;
-    judge_names(&shapes).map(|()| shapes)
+/// Why a permission cannot be a table. The message names the permission, and says what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TablePlanError(String);
+
+/// Plans the tables for `questions`.
+pub fn plan_tables(schema: &Schema, questions: &[Question]) -> Result<Vec<TablePlan>, TablePlanError> {
+    let shapes = TablePlans::of(schema, questions).map_err(TablePlanError)?.all;
+    judge_names(&shapes).map_err(TablePlanError)?;
+    Ok(shapes)
 }
 
 /// Why the tables cannot be updated.

@@ -12,10 +12,10 @@ use quorate_core::store::{StoreError, TupleReader as _};
 use quorate_edge::PartialReplicaState;
 use tokio::sync::mpsc;
 
+use super::rows::{Grant, GrantKind, Membership, RowBatch, SUSPENDED};
 use super::sets::Sets;
 use super::subject_evaluation::SubjectEvaluator;
 use super::table_plan::{Node, TableKind, TablePlan, TablePlans};
-use super::tables::{Grant, GrantKind, Membership, SUSPENDED};
 
 /// The stack for the deepest question.
 const STACK_BYTES: usize = 16 << 20;
@@ -24,19 +24,6 @@ const PARTS_AHEAD: usize = 4;
 /// The number of objects, or of rows, that completes a part.
 const PART_OBJECTS: usize = 1_000;
 const PART_ROWS: usize = 20_000;
-
-/// A part of the rows to write.
-#[derive(Debug)]
-pub(super) enum RowBatch {
-    /// Members of sets, and former members by set and subject.
-    Members { there: Vec<Membership>, gone: Vec<(String, String)> },
-    /// All rows of these objects in the table with this number.
-    Objects { of: usize, objects: Vec<String>, grants: Vec<Grant> },
-    /// All rows of these pairs of objects and subjects in that table.
-    Pairs { of: usize, pairs: Vec<(String, String)>, grants: Vec<Grant> },
-    /// The end: no part is missing.
-    Done,
-}
 
 /// Which rows to compute.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use quorate_core::model::{CaveatUse, ObjectRef, Qualifiers, RelationName, Timest
 use quorate_core::schema::{AllowedSubject, Member, Rewrite, Schema, TypeRestriction};
 use quorate_core::store::{StoreError, SubjectRow, TupleReader};
 
+use super::rows::{Grant, GrantKind};
 use super::table_plan::{Node, written};
-use super::tables::{Grant, GrantKind};
 
 /// The most cached nodes; beyond that, the cache is cleared.
 const MAX_KNOWN: usize = 500_000;

@@ -10,8 +10,8 @@ use quorate_core::engine::{
 use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef, TimestampMs, TypeName};
 use quorate_core::store::TupleReader;
 
+use super::rows::{Grant, GrantKind};
 use super::table_plan::{TableKind, TablePlan};
-use super::tables::{Grant, GrantKind};
 
 /// The most expirations checked for one row, one after the other. A longer grant gets the last of them, and is
 /// evaluated again then.
@@ -67,7 +67,7 @@ impl SubjectEvaluator<'_> {
             rows.insert((who, GrantKind::Excluded), None);
         }
         let who = format!("{subject_type}:{}", found.id);
-        if let Some((standing, until)) = self.row(shape, object, (subject_type, &found.id), &found.decision)? {
+        if let Some((standing, until)) = self.row(shape, object, subject_type, &found.id, &found.decision)? {
             rows.insert((who, standing), until);
         }
         Ok(())
@@ -88,14 +88,14 @@ impl SubjectEvaluator<'_> {
             }
             let object = ObjectRef { object_type: shape.definition.clone(), object_id: object_id.clone() };
             let id = &subject.object.object_id;
-            let decision = self.decide(shape, &object, (subject_type, id), self.now)?.0;
+            let decision = self.decide(shape, &object, subject_type, id, self.now)?.0;
             let grant =
                 |standing, until| Grant { object: object_id.to_string(), who: subject.to_string(), standing, until };
-            let row = self.row(shape, &object, (subject_type, id), &decision)?;
+            let row = self.row(shape, &object, subject_type, id, &decision)?;
             grants.extend(row.map(|(standing, until)| grant(standing, until)));
             // A subject that has less than everyone needs a row of its own.
             if *everyone && decision != Decision::Allowed {
-                let everyone = self.decide(shape, &object, (subject_type, &self.nobody), self.now)?.0;
+                let everyone = self.decide(shape, &object, subject_type, &self.nobody, self.now)?.0;
                 grants.extend((everyone != Decision::Denied).then(|| grant(GrantKind::Excluded, None)));
             }
         }
@@ -107,7 +107,8 @@ impl SubjectEvaluator<'_> {
         &self,
         shape: &TablePlan,
         object: &ObjectRef,
-        subject: (&TypeName, &ObjectId),
+        subject_type: &TypeName,
+        id: &ObjectId,
         decision: &Decision,
     ) -> Result<Option<(GrantKind, Option<TimestampMs>)>, Error> {
         let standing = match decision {
@@ -118,7 +119,7 @@ impl SubjectEvaluator<'_> {
         let TableKind::Each { expires: true, .. } = shape.kind else { return Ok(Some((standing, None))) };
         let mut at = self.now;
         for _ in 0..MAX_ENDS {
-            let (later, holds_until) = self.decide(shape, object, subject, at)?;
+            let (later, holds_until) = self.decide(shape, object, subject_type, id, at)?;
             if std::mem::discriminant(&later) != std::mem::discriminant(decision) {
                 break;
             }
@@ -135,7 +136,8 @@ impl SubjectEvaluator<'_> {
         &self,
         shape: &TablePlan,
         object: &ObjectRef,
-        (subject_type, id): (&TypeName, &ObjectId),
+        subject_type: &TypeName,
+        id: &ObjectId,
         now: TimestampMs,
     ) -> Result<(Decision, Option<TimestampMs>), Error> {
         let id = if id.is_wildcard() { &self.nobody } else { id };

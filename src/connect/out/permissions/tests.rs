@@ -20,9 +20,10 @@ use quorate_wire::quorate::v1::{
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::refresh::{RefreshScope, RowBatch, work};
+use super::refresh::{RefreshScope, work};
+use super::rows::GrantKind;
+use super::rows::RowBatch;
 use super::table_plan::{TableKind, TablePlans};
-use super::tables::GrantKind;
 
 const SCHEMA: &str = "use expiration
 use attributes
@@ -283,8 +284,8 @@ fn what_cannot_be_a_table_says_why() {
     for (question, said) in
         [("user#salary", "self"), ("doc#edit", "subject.staff"), ("doc#fly", "no such"), ("doc", "name a permission")]
     {
-        let why = super::shapes(&schema, &[question.parse().expect("valid")]).expect_err(question);
+        let why = super::plan_tables(&schema, &[question.parse().expect("valid")]).expect_err(question).to_string();
         assert!(why.contains(question) && why.contains(said), "{why}");
     }
-    assert_eq!(super::shapes(&schema, &["doc#view".parse().expect("valid")]).expect("it can").len(), 1);
+    assert_eq!(super::plan_tables(&schema, &["doc#view".parse().expect("valid")]).expect("it can").len(), 1);
 }

@@ -17,7 +17,7 @@ use quorate_tokens::{IssuerKeys, JwtSettings, Keys, UnverifiedToken, verify_toke
 use super::IssuerEntry;
 use super::grants::{self, Rights};
 use crate::security::key_use::{LastUse, now_s};
-use crate::security::{Denied, KeyHolder, RateLimits, Scope, Usage, scope_limits};
+use crate::security::{Denied, KeyHolder, RateLimits, Scope, TokenIdentity, Usage, scope_limits};
 
 /// The most tokens that are remembered. Others are verified again.
 pub(super) const MAX_REMEMBERED: usize = if cfg!(test) { 16 } else { 10_000 };
@@ -28,15 +28,6 @@ const SUBJECT_IN_NAME: usize = 80;
 
 /// The end of a token's signature, by which it is found without hashing all of it.
 type Fingerprint = [u8; 16];
-
-/// Who holds a token, and for how long.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TokenIdentity {
-    /// Its issuer and its subject.
-    pub holder: TokenHolder,
-    /// From when on the token is refused, in seconds since 1970.
-    pub ends_at_s: u64,
-}
 
 /// The issuers of a key file, and their tokens that were verified.
 #[derive(Default)]

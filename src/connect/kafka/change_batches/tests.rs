@@ -30,7 +30,7 @@ fn recorded(prefix: &str) -> Vec<Message> {
             value: value.map(String::into_bytes),
         }
     };
-    let mut all: Vec<Message> = include_str!("recorded.jsonl").lines().map(read).collect();
+    let mut all: Vec<Message> = include_str!("../recorded.jsonl").lines().map(read).collect();
     let is_wanted = |topic: &str| topic.starts_with(&format!("{prefix}.")) && !topic.ends_with(".transaction");
     all.retain(|message| is_wanted(&message.topic));
     all.sort_by_key(|message| message.time);

@@ -21,7 +21,7 @@ relationships = [{ relationship = "document:{id}#viewer@user:{code}-{name}", whe
 fn recorded() -> BTreeMap<&'static str, Vec<Vec<u8>>> {
     let mut parts = BTreeMap::new();
     let mut part = "";
-    for line in include_str!("recorded.txt").lines() {
+    for line in include_str!("../recorded.txt").lines() {
         match line.strip_prefix("# ") {
             Some(title) => part = title.split(':').next().expect("there is a first"),
             None => {

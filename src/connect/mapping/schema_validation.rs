@@ -1,0 +1,55 @@
+//! Validates a mapping against the cluster's schema: each relationship that the mapping can give must be allowed.
+
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{CaveatUse, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey};
+use quorate_core::schema::Schema;
+
+use super::problem::{Fault, Problem};
+use super::template::Part;
+use super::{Entry, Mapping};
+
+impl Mapping {
+    /// The problems of the mapping with this schema.
+    #[must_use]
+    pub fn judge(&self, schema: &Schema) -> Vec<Problem> {
+        let entries = self.tables.iter().flat_map(|table| &table.entries);
+        entries.flat_map(|entry| judge(entry, schema)).map(|fault| fault.place(&self.text)).collect()
+    }
+}
+
+fn judge(entry: &Entry, schema: &Schema) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    if let Err(error) = schema.check_tuple(&example(entry)) {
+        faults.push(entry.written.fault(0, error.message));
+    }
+    let Some(caveat) = &entry.caveat else { return faults };
+    let Some(definition) = schema.caveats.get(&caveat.name) else { return faults };
+    for (name, _) in caveat.context.iter().filter(|(name, _)| !definition.parameters().contains_key(name)) {
+        let known: Vec<&str> = definition.parameters().keys().map(String::as_str).collect();
+        let message = format!("caveat {} has no parameter {name:?}; it has: {}", caveat.name, known.join(", "));
+        faults.push(caveat.quoted.fault(0, message));
+    }
+    faults
+}
+
+/// An example of the relationships that rows will give, with arbitrary ids.
+fn example(entry: &Entry) -> Tuple {
+    let template = &entry.relationship;
+    let any = ObjectId::new("x").expect("a constant");
+    let is_wildcard = template.subject_id.parts == [Part::Text(ObjectId::WILDCARD.to_owned())];
+    let value = ValueType::of_name(template.subject_type.as_str())
+        .and_then(|of| ["0", "::", "2030-01-01T00:00:00Z"].into_iter().find_map(|plain| of.spell(plain).ok()))
+        .and_then(|id| ObjectId::new(&id).ok());
+    let subject_id = if is_wildcard { ObjectId::wildcard() } else { value.unwrap_or_else(|| any.clone()) };
+    let key = TupleKey {
+        resource: ObjectRef { object_type: template.resource_type.clone(), object_id: any },
+        relation: template.relation.clone(),
+        subject: SubjectRef {
+            object: ObjectRef { object_type: template.subject_type.clone(), object_id: subject_id },
+            relation: template.subject_relation.clone(),
+        },
+    };
+    let caveat =
+        entry.caveat.as_ref().map(|caveat| CaveatUse { name: caveat.name.to_string(), context_json: String::new() });
+    Tuple { key, qualifiers: Qualifiers { caveat, expires_at: entry.expires.as_ref().map(|_| TimestampMs(1)) } }
+}

@@ -1,0 +1,64 @@
+//! The rows of the tables of permissions: grants and memberships, and the batches in which they are written.
+
+use quorate_core::model::TimestampMs;
+
+/// The set whose members are the suspended subjects. The name of every other set has a colon.
+pub(super) const SUSPENDED: &str = "suspended";
+
+/// A part of the rows to write.
+#[derive(Debug)]
+pub(super) enum RowBatch {
+    /// Members of sets, and former members by set and subject.
+    Members { there: Vec<Membership>, gone: Vec<(String, String)> },
+    /// All rows of these objects in the table with this number.
+    Objects { of: usize, objects: Vec<String>, grants: Vec<Grant> },
+    /// All rows of these pairs of objects and subjects in that table.
+    Pairs { of: usize, pairs: Vec<(String, String)>, grants: Vec<Grant> },
+    /// The end: no part is missing.
+    Done,
+}
+
+/// Who has a permission on an object.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Grant {
+    /// The id of the object.
+    pub(super) object: String,
+    /// A set such as `group:eng#member`, or a subject such as `user:ada` or `user:*`.
+    pub(super) who: String,
+    pub(super) standing: GrantKind,
+    /// When the grant expires.
+    pub(super) until: Option<TimestampMs>,
+}
+
+/// The kind of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GrantKind {
+    /// The subject has the permission.
+    Allowed,
+    /// The permission depends on values that only a request has.
+    Conditional,
+    /// The subject is an exception: everyone else has the permission.
+    Excluded,
+}
+
+impl GrantKind {
+    /// The value in the table.
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Self::Allowed => "allowed",
+            Self::Conditional => "conditional",
+            Self::Excluded => "excluded",
+        }
+    }
+}
+
+/// A member of a set.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Membership {
+    /// `group:eng#member`.
+    pub(super) set: String,
+    /// `user:ada` or `user:*`.
+    pub(super) subject: String,
+    pub(super) is_conditional: bool,
+    pub(super) until: Option<TimestampMs>,
+}

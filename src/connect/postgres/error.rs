@@ -1,0 +1,57 @@
+//! Errors of a PostgreSQL server, and which of them a retry may resolve.
+
+use std::io;
+
+/// Why a request to a server failed.
+#[derive(Debug, thiserror::Error)]
+pub enum PostgresError {
+    /// The server refused it.
+    #[error("{message}{} (SQLSTATE {code})", if hint.is_empty() { String::new() } else { format!("; {hint}") })]
+    Refused {
+        /// The SQLSTATE: five characters that identify the reason.
+        code: String,
+        /// The reason in words.
+        message: String,
+        /// What the server advises.
+        hint: String,
+    },
+    /// There is no connection, or it was lost.
+    #[error("no connection to {address}: {error}")]
+    Connection {
+        /// The address.
+        address: String,
+        /// The cause.
+        error: io::Error,
+    },
+    /// The server's configuration does not allow this. The message says what to do.
+    #[error("{0}")]
+    Setup(String),
+    /// A mapped table was altered, so its changes cannot be interpreted any more.
+    #[error("{0}")]
+    Altered(String),
+    /// The server did not respond as PostgreSQL does.
+    #[error("the server does not answer like PostgreSQL: {0}")]
+    Protocol(&'static str),
+}
+
+impl PostgresError {
+    /// Whether the server refused with this SQLSTATE.
+    #[must_use]
+    pub fn is(&self, sqlstate: &str) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == sqlstate)
+    }
+
+    /// Whether a retry may succeed.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Connection { .. } | Self::Protocol(_) => true,
+            Self::Setup(_) | Self::Altered(_) => false,
+            // Connection errors, conflicts with other transactions, lack of resources, operator intervention, system
+            // errors; and objects in use.
+            Self::Refused { code, .. } => {
+                ["08", "40", "53", "57", "58"].iter().any(|class| code.starts_with(class)) || code == "55006"
+            }
+        }
+    }
+}

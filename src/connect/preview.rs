@@ -1,0 +1,24 @@
+//! A sample of a source's rows, and what a mapping would derive from them.
+
+use quorate_core::model::Tuple;
+
+use crate::mapping::{RowError, TableName};
+use crate::row::RowKey;
+
+/// A sample of rows, and what they give.
+#[derive(Debug)]
+pub struct Preview {
+    /// What may cause problems later.
+    pub notes: Vec<String>,
+    /// The tables, by name.
+    pub tables: Vec<TablePreview>,
+}
+
+/// A sample of a table's rows.
+#[derive(Debug)]
+pub struct TablePreview {
+    /// The table.
+    pub table: TableName,
+    /// Keys, and the relationships that the rows give, or why they give none.
+    pub rows: Vec<(RowKey, Result<Vec<Tuple>, RowError>)>,
+}

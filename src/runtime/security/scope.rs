@@ -1,0 +1,49 @@
+//! The scopes of keys and tokens.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A kind of call. None implies another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// Checks, lookups and watches; reading relationships and the schema.
+    Read,
+    /// Writing and deleting relationships.
+    Write,
+    /// Writing the schema and its versions; shadows, which show requests of others; sources and counters.
+    Schema,
+    /// Administration of the cluster: members, snapshots, floors, stores; backups, which contain everything.
+    Admin,
+    /// Sending what sources of relationships have, and reading their rows. Writes what the source owns, and nothing
+    /// else.
+    Connect,
+    /// Being an enforcement point: writes may wait for one.
+    Edge,
+    /// Suspending subjects, and resuming them.
+    Suspend,
+    /// Questions about the past, which floors do not restrict.
+    Audit,
+}
+
+impl Scope {
+    /// All of them.
+    pub const ALL: [Self; 8] =
+        [Self::Read, Self::Write, Self::Schema, Self::Admin, Self::Connect, Self::Edge, Self::Suspend, Self::Audit];
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Schema => "schema",
+            Self::Admin => "admin",
+            Self::Connect => "connect",
+            Self::Edge => "edge",
+            Self::Suspend => "suspend",
+            Self::Audit => "audit",
+        })
+    }
+}
