@@ -43,7 +43,7 @@ impl Change {
     /// The upper bound of its size in bytes.
     fn bytes(&self) -> usize {
         match &self.state {
-            State::Present { table, values } => table.most_bytes(values),
+            State::Present { table, values } => table.max_bytes(values),
             State::Gone => 0,
         }
     }

@@ -11,9 +11,9 @@ pub enum ConnectorError {
     /// Another connector follows the source. That is normal: this one takes over when the other ends.
     #[error("{holder} holds the source")]
     Held {
-        /// The other one.
+        /// The name of the other connector.
         holder: String,
-        /// When its hold lapses, unless the cluster hears from it before.
+        /// When the holder's lease lapses, unless the holder renews it.
         lapses_in: Duration,
     },
     /// Another connector has taken the source over.
@@ -43,7 +43,7 @@ impl From<ClusterError> for ConnectorError {
 impl From<PostgresError> for ConnectorError {
     fn from(error: PostgresError) -> Self {
         match error {
-            PostgresError::Altered(said) => Self::Altered(said),
+            PostgresError::Altered(message) => Self::Altered(message),
             _ if error.is_transient() => Self::Later(error.to_string()),
             _ => Self::Setup(error.to_string()),
         }

@@ -85,7 +85,7 @@ impl fmt::Display for ConnectorEvent {
             Self::Unapplied { source, parked, dead } => {
                 write!(f, "{parked} rows wait, {dead} failed; see: quorate connect sources rows {source}")
             }
-            Self::Trouble(said) => f.write_str(said),
+            Self::Trouble(message) => f.write_str(message),
         }
     }
 }

@@ -18,12 +18,12 @@ use crate::row_relationships::{calls, kept, limit_waiting, row_change};
 use crate::source_lease::{PositionUpdate, SourceLease, SweepResult};
 
 /// The most rows that one call reads: by their keys, and from a whole table.
-const READ_KEYS: usize = 1_000;
-const READ_ROWS: u32 = 10_000;
-/// The most rows that wait for a missing one, for people to see, where none can come late.
-const LISTED: usize = 1_000;
+const MAX_KEYS_PER_READ: usize = 1_000;
+const MAX_ROWS_PER_READ: u32 = 10_000;
+/// The most rows that are listed as waiting for a missing row, in a source where no row can arrive late.
+const MAX_WAITING_ROWS: usize = 1_000;
 /// How often waiting rows are reported.
-const TELL_PAUSE: Duration = Duration::from_secs(600);
+const UNAPPLIED_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause between two attempts to derive rows again.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -41,14 +41,14 @@ pub(crate) trait Source: Send + Sync {
     /// Whether it may send older states again, and changes of different rows in another order.
     const REPEATS: bool;
 
-    /// What the cluster calls it.
+    /// The name of the source in the cluster.
     fn name(&self) -> &str;
 
-    /// The mark to store with changes that end at `place`.
-    fn mark(&self, place: &Self::Position) -> PositionUpdate;
+    /// The mark to store with changes that end at `position`.
+    fn mark(&self, position: &Self::Position) -> PositionUpdate;
 
     /// The version as of which rows are deleted that a reconcile did not find.
-    fn swept_at(&self, place: &Self::Position) -> u64;
+    fn swept_at(&self, position: &Self::Position) -> u64;
 
     /// The tables whose rows have lookups, or are looked up.
     fn linked(&self) -> Vec<TableName>;
@@ -59,19 +59,19 @@ pub(crate) trait Source: Send + Sync {
 
 /// Stores the changes of a source.
 pub(crate) struct Ingester<'c, C, S: Source> {
-    pub(crate) hold: SourceLease<'c, C>,
-    pub(crate) place: S::Position,
+    pub(crate) lease: SourceLease<'c, C>,
+    pub(crate) position: S::Position,
     pub(crate) source: S,
     /// The progress of removing rows that a reconcile did not find; `None` if all are removed.
     pub(crate) sweeping: Option<SweepProgress>,
     lookups: RowLookups,
     /// Whether any row has lookups.
     is_linked: bool,
-    pub(crate) tell: EventListener<'c>,
+    pub(crate) listener: EventListener<'c>,
     /// When rows were last derived again.
     retried: Option<Instant>,
     /// The number of failed rows at the last report, and its time.
-    told: (u64, Option<Instant>),
+    last_report: (u64, Option<Instant>),
     /// Whether the removal of any number of rows is confirmed.
     confirmed: bool,
 }
@@ -93,35 +93,37 @@ impl SweepProgress {
 
 impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     pub(crate) fn new(
-        hold: SourceLease<'c, C>,
-        place: S::Position,
+        lease: SourceLease<'c, C>,
+        position: S::Position,
         source: S,
-        tell: EventListener<'c>,
+        listener: EventListener<'c>,
         confirmed: bool,
     ) -> Self {
         let is_linked = !source.linked().is_empty();
         Self {
-            hold,
-            place,
+            lease,
+            position,
             source,
             sweeping: None,
             lookups: if S::REPEATS { RowLookups::repeating() } else { RowLookups::default() },
             is_linked,
-            tell,
+            listener,
             retried: None,
-            told: (0, None),
+            last_report: (0, None),
             confirmed,
         }
     }
 
     /// Reports waiting and failed rows from time to time; at once, if more have failed.
-    pub(crate) fn tell_of_unapplied(&mut self) {
-        let parked = self.hold.counts().parked;
-        let dead = self.hold.counts().dead;
-        let (told, at) = self.told;
-        if (parked, dead) != (0, 0) && (dead > told || at.is_none_or(|at| at.elapsed() > TELL_PAUSE)) {
-            (self.tell)(ConnectorEvent::Unapplied { source: self.source.name().to_owned(), parked, dead });
-            self.told = (dead, Some(Instant::now()));
+    pub(crate) fn report_unapplied(&mut self) {
+        let parked = self.lease.counts().parked;
+        let dead = self.lease.counts().dead;
+        let (last_report, at) = self.last_report;
+        if (parked, dead) != (0, 0)
+            && (dead > last_report || at.is_none_or(|at| at.elapsed() > UNAPPLIED_REPORT_INTERVAL))
+        {
+            (self.listener)(ConnectorEvent::Unapplied { source: self.source.name().to_owned(), parked, dead });
+            self.last_report = (dead, Some(Instant::now()));
         }
     }
 
@@ -134,15 +136,15 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
             }
         }
         for (name, places) in lacking {
-            for places in places.chunks(READ_KEYS) {
+            for places in places.chunks(MAX_KEYS_PER_READ) {
                 let keys = places.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
                 let request = wire::ReadSourceRowsRequest {
                     table: name.to_string(),
                     keys,
-                    limit: READ_ROWS,
+                    limit: MAX_ROWS_PER_READ,
                     ..wire::ReadSourceRowsRequest::default()
                 };
-                let stored = self.hold.rows(request).await?.rows;
+                let stored = self.lease.rows(request).await?.rows;
                 for at in places {
                     let (_, key, change) = &mut changes[*at];
                     let Some(row) = stored.iter().find(|row| row.key == key.as_str()) else { continue };
@@ -164,17 +166,21 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let mut found = Vec::new();
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
-            let part: Vec<_> = rows.by_ref().take(READ_KEYS).collect();
+            let part: Vec<_> = rows.by_ref().take(MAX_KEYS_PER_READ).collect();
             let keys = part.iter().map(|(key, _)| key.as_str().to_owned()).collect();
-            let request =
-                wire::ReadSourceRowsRequest { table: table.to_string(), keys, limit: READ_ROWS, ..Default::default() };
-            let stored = self.hold.rows(request).await?.rows;
+            let request = wire::ReadSourceRowsRequest {
+                table: table.to_string(),
+                keys,
+                limit: MAX_ROWS_PER_READ,
+                ..Default::default()
+            };
+            let stored = self.lease.rows(request).await?.rows;
             let stored: HashMap<&str, &wire::SourceRow> = stored.iter().map(|row| (row.key.as_str(), row)).collect();
-            let judged = part.into_iter().map(|(key, change)| {
+            let compared = part.into_iter().map(|(key, change)| {
                 let wanted = row_change(table, &key, &change, &self.lookups);
-                (RowMatch::of(&wanted, stored.get(key.as_str()).copied()), key, change)
+                (RowMatch::compare(&wanted, stored.get(key.as_str()).copied()), key, change)
             });
-            found.extend(judged.filter(|(found, ..)| *found != RowMatch::Same));
+            found.extend(compared.filter(|(found, ..)| *found != RowMatch::Same));
         }
         Ok(found)
     }
@@ -190,16 +196,17 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let derive = |(table, key, change): &(TableName, RowKey, Change)| row_change(table, key, change, &self.lookups);
         let mut derived: Vec<wire::RowChange> = changes.iter().map(derive).collect();
         if !S::REPEATS {
-            // No row comes late here, so too many that look up a missing one must not stop the source.
-            let waiting = usize::try_from(self.hold.counts().parked).unwrap_or(usize::MAX);
-            limit_waiting(&mut derived, LISTED.saturating_sub(waiting));
+            // No row of this source arrives late, so rows that look up a missing row must not pause the source, however
+            // many they are.
+            let waiting = usize::try_from(self.lease.counts().parked).unwrap_or(usize::MAX);
+            limit_waiting(&mut derived, MAX_WAITING_ROWS.saturating_sub(waiting));
         }
         let calls = calls(derived);
         let last = calls.len() - 1;
         for (at, call) in calls.into_iter().enumerate() {
-            let before = self.place.clone();
-            let place = if at == last { end(before) } else { before.next_step() };
-            self.store(call, place).await?;
+            let before = self.position.clone();
+            let position = if at == last { end(before) } else { before.next_step() };
+            self.store(call, position).await?;
         }
         Ok(())
     }
@@ -223,17 +230,17 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     /// Reads a page of a table's stored rows.
     async fn page(&self, table: &TableName, cursor: Vec<u8>) -> Result<wire::ReadSourceRowsResponse, ConnectorError> {
         let table = table.to_string();
-        let request = wire::ReadSourceRowsRequest { table, cursor, limit: READ_ROWS, ..Default::default() };
-        self.hold.rows(request).await
+        let request = wire::ReadSourceRowsRequest { table, cursor, limit: MAX_ROWS_PER_READ, ..Default::default() };
+        self.lease.rows(request).await
     }
 
     pub(crate) async fn store(
         &mut self,
         changes: Vec<wire::RowChange>,
-        place: S::Position,
+        position: S::Position,
     ) -> Result<(), ConnectorError> {
-        self.hold.store(changes, self.source.mark(&place)).await?;
-        self.place = place;
+        self.lease.store(changes, self.source.mark(&position)).await?;
+        self.position = position;
         Ok(())
     }
 
@@ -260,13 +267,13 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     /// Removes a part of what a reconcile did not find.
     pub(crate) async fn sweep(&mut self) -> Result<(), ConnectorError> {
         let Some(sweeping) = &mut self.sweeping else { return Ok(()) };
-        let version = self.source.swept_at(&self.place);
-        match self.hold.sweep(version, self.confirmed, &mut sweeping.cursor).await? {
+        let version = self.source.swept_at(&self.position);
+        match self.lease.sweep(version, self.confirmed, &mut sweeping.cursor).await? {
             SweepResult::Done => self.sweeping = None,
             SweepResult::More => sweeping.asked = None,
             SweepResult::Asks(asks) => {
                 if sweeping.asked.is_none() {
-                    (self.tell)(ConnectorEvent::Asks {
+                    (self.listener)(ConnectorEvent::Asks {
                         source: self.source.name().to_owned(),
                         rows: (asks.rows, asks.of_rows),
                         relationships: (asks.relationships, asks.of_relationships),
@@ -281,15 +288,16 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
 
     /// Whether to derive rows again. Rows whose table is not mapped any more may keep asking for it, hence the pause.
     pub(crate) fn has_retries(&self) -> bool {
-        self.hold.counts().retries > 0 && self.retried.is_none_or(|retried| retried.elapsed() > RETRY_PAUSE)
+        self.lease.counts().retries > 0 && self.retried.is_none_or(|retried| retried.elapsed() > RETRY_PAUSE)
     }
 
     /// Derives the rows again for which somebody requested another try.
     pub(crate) async fn retry(&mut self) -> Result<(), ConnectorError> {
         self.retried = Some(Instant::now());
-        let mut request = wire::ReadSourceRowsRequest { only_unapplied: true, limit: READ_ROWS, ..Default::default() };
+        let mut request =
+            wire::ReadSourceRowsRequest { only_unapplied: true, limit: MAX_ROWS_PER_READ, ..Default::default() };
         loop {
-            let page = self.hold.rows(request.clone()).await?;
+            let page = self.lease.rows(request.clone()).await?;
             let handed_back = page.rows.iter().filter(|row| row.state() == wire::RowState::Retry);
             let again: Vec<_> = handed_back.filter_map(|row| self.source.stored(row)).collect();
             if !again.is_empty() {

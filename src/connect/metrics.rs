@@ -105,7 +105,7 @@ impl ConnectorMetrics {
         }
     }
 
-    fn hear(&self) {
+    fn note_contact(&self) {
         *self.heard.lock().expect("nobody panics with it") = Instant::now();
     }
 
@@ -175,7 +175,7 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
         let progress = request.progress.as_ref().map(|progress| (progress.behind, !progress.trouble.is_empty()));
         let answer = self.cluster.ingest(request).await?;
         if let Some(ingest_response::Result::Stored(stored)) = &answer.result {
-            metrics.hear();
+            metrics.note_contact();
             // Some connectors keep the source after a failure.
             metrics.active.set(1);
             metrics.count(stored.counts);
@@ -201,7 +201,7 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
         let unconfirmed = match &answer.result {
             Some(sweep_response::Result::Asks(asks)) => asks.rows + asks.relationships,
             Some(sweep_response::Result::Swept(_)) => {
-                self.metrics.hear();
+                self.metrics.note_contact();
                 0
             }
             Some(sweep_response::Result::Lost(_)) | None => 0,

@@ -13,13 +13,13 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::source_lease::SourceClaim;
 
 /// The pause between two attempts: the first, the longest, and the one where somebody has to change something.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-const SETUP_PAUSE: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const SETUP_BACKOFF: Duration = Duration::from_secs(10);
 /// How often a waiting connector checks whether the other one has stopped.
-const LOOK: Duration = Duration::from_millis(500);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An attempt that lasts this long counts as a success.
-const GOOD: Duration = Duration::from_secs(10);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// What an attempt achieved.
 #[derive(Default)]
@@ -37,82 +37,82 @@ pub(crate) trait Connector {
     /// Which process claims which source.
     fn claim(&mut self) -> &mut SourceClaim;
 
-    /// Follows the source until `stop` or a failure. `again` is the reason to read all rows, if there is one already.
+    /// Follows the source until `stop` or a failure. `reload_reason` is the reason to read all rows, if there is one already.
     async fn attempt<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
-        again: Option<&str>,
+        reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError>;
 }
 
 /// Follows a source until `stop`. Returns an error if somebody has to change something before the first success.
-/// `again` is the reason to read all rows, if somebody requested that.
-pub(crate) async fn persist<F: Connector, C: ConnectorApi>(
-    mut follower: F,
-    mut again: Option<String>,
+/// `reload_reason` is the reason to read all rows, if somebody requested that.
+pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
+    mut connector: F,
+    mut reload_reason: Option<String>,
     cluster: &C,
-    tell: EventListener<'_>,
+    listener: EventListener<'_>,
     stop: &CancellationToken,
 ) -> Result<(), ConnectorError> {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = MIN_BACKOFF;
     let mut has_worked = false;
     let mut is_registered = false;
     loop {
         let since = Instant::now();
         let mut progress = AttemptProgress { is_registered, ..AttemptProgress::default() };
-        let attempt = follower.attempt(cluster, tell, stop, again.as_deref(), &mut progress);
+        let attempt = connector.attempt(cluster, listener, stop, reload_reason.as_deref(), &mut progress);
         let Err(trouble) = attempt.await else { return Ok(()) };
         has_worked |= progress.follows;
         is_registered = progress.is_registered;
-        again = again.filter(|_| !progress.has_all);
-        let claim = follower.claim();
+        reload_reason = reload_reason.filter(|_| !progress.has_all);
+        let claim = connector.claim();
         // A connector that took over on purpose keeps the source. One that took it during a failure must give it back.
         claim.take_over &= !matches!(trouble, ConnectorError::Lost(_));
-        if since.elapsed() > GOOD {
-            pause = FIRST_PAUSE;
+        if since.elapsed() > BACKOFF_RESET_AFTER {
+            backoff = MIN_BACKOFF;
         }
         let wait = match &trouble {
             ConnectorError::Replaced(_) => return Err(trouble),
-            ConnectorError::Setup(said) => {
-                report(cluster, claim, said).await;
+            ConnectorError::Setup(message) => {
+                report(cluster, claim, message).await;
                 if !has_worked {
                     return Err(trouble);
                 }
-                SETUP_PAUSE
+                SETUP_BACKOFF
             }
             ConnectorError::Held { lapses_in, .. } => *lapses_in,
             ConnectorError::Lost(_) => Duration::from_secs(1),
-            ConnectorError::Altered(said) => {
-                again = Some(said.clone());
-                FIRST_PAUSE
+            ConnectorError::Altered(message) => {
+                reload_reason = Some(message.clone());
+                MIN_BACKOFF
             }
-            ConnectorError::Later(said) => {
+            ConnectorError::Later(message) => {
                 // A failure that the next attempt resolves is not reported.
-                if pause > FIRST_PAUSE {
-                    report(cluster, claim, said).await;
+                if backoff > MIN_BACKOFF {
+                    report(cluster, claim, message).await;
                 }
-                pause = (pause * 2).min(LONGEST_PAUSE);
-                pause
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                backoff
             }
         };
         let is_held = matches!(trouble, ConnectorError::Held { .. });
-        tell(ConnectorEvent::Trouble(trouble.to_string()));
+        listener(ConnectorEvent::Trouble(trouble.to_string()));
         tokio::select! {
             () = stop.cancelled() => return Ok(()),
             () = tokio::time::sleep(wait) => {}
-            () = released(cluster, &claim.source), if is_held => {}
+            () = wait_for_release(cluster, &claim.source), if is_held => {}
         }
     }
 }
 
-/// Waits until the connector that follows `source` releases it, which moves the end of its hold to an earlier time.
-async fn released<C: ConnectorApi>(cluster: &C, source: &str) {
+/// Waits until the connector that follows `source` releases it, which moves the end of its lease to an earlier time.
+async fn wait_for_release<C: ConnectorApi>(cluster: &C, source: &str) {
     let mut last = None;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
         let request = wire::ListSourcesRequest { source: source.to_owned() };
         let Ok(listed) = cluster.list(request).await else { continue };
         let until = listed.sources.first().and_then(|source| source.held_until.as_ref());
@@ -128,16 +128,16 @@ async fn released<C: ConnectorApi>(cluster: &C, source: &str) {
 // another connector try.
 
 /// The time limit for a report. A connector in trouble must not wait long for it.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stores `trouble` with the source, unless another connector follows it. Needs a key that may also read; without one,
 /// people only see that no connector follows the source.
 pub async fn report<C: ConnectorApi>(cluster: &C, claim: &SourceClaim, trouble: &str) {
     // A failed report is repeated with the next trouble.
-    let _ = tokio::time::timeout(PATIENCE, note(cluster, claim, trouble)).await;
+    let _ = tokio::time::timeout(REPORT_TIMEOUT, store_trouble(cluster, claim, trouble)).await;
 }
 
-async fn note<C: ConnectorApi>(cluster: &C, claim: &SourceClaim, trouble: &str) -> Option<()> {
+async fn store_trouble<C: ConnectorApi>(cluster: &C, claim: &SourceClaim, trouble: &str) -> Option<()> {
     let listed = cluster.list(wire::ListSourcesRequest { source: claim.source.clone() }).await.ok()?;
     let known = listed.sources.into_iter().next()?;
     let is_ours = known.held && known.holder == claim.holder;

@@ -27,7 +27,7 @@ pub(crate) enum RowMatch {
 
 impl RowMatch {
     /// Compares what a row should be with what is stored.
-    pub(crate) fn of(wanted: &wire::RowChange, stored: Option<&wire::SourceRow>) -> Self {
+    pub(crate) fn compare(wanted: &wire::RowChange, stored: Option<&wire::SourceRow>) -> Self {
         use row_change::Change;
         let Some(stored) = stored else {
             return if matches!(wanted.change, Some(Change::Gone(_))) { Self::Same } else { Self::Different };
@@ -56,7 +56,7 @@ impl RowMatch {
 }
 
 fn gives_same(wanted: &[authzed::Relationship], stored: &[authzed::Relationship]) -> bool {
-    // The cluster sorts them, and writes contexts in its own way.
+    // The cluster sorts relationships, and writes contexts in its own way.
     wanted == stored || text_of(wanted.iter()) == text_of(stored.iter())
 }
 
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(text_of_tuples(&[tuple("b", "{\"floor\":2}"), tuple("a", ""), tuple("a", "")]), expected);
     }
     #[test]
-    fn a_row_is_judged_by_what_it_gives() {
+    fn a_row_is_compared_by_what_it_gives() {
         use row_change::Change;
         let tuple = |id: &str| {
             from_tuple(&Tuple::unqualified(TupleKey {
@@ -155,7 +155,7 @@ mod tests {
             (gone(), Some(stored(Applied, &[], b"")), RowMatch::Different),
             (gone(), None, RowMatch::Same),
         ] {
-            assert_eq!(RowMatch::of(&wanted(change.clone()), row.as_ref()), found, "{change:?} {row:?}");
+            assert_eq!(RowMatch::compare(&wanted(change.clone()), row.as_ref()), found, "{change:?} {row:?}");
         }
     }
 }

@@ -56,7 +56,7 @@ struct Packed {
 const NULL: u32 = u32::MAX;
 const UNCHANGED: u32 = u32::MAX - 1;
 /// How many versions of deleted rows are remembered, beyond the number of existing rows.
-const GONE: usize = 100_000;
+const MAX_TOMBSTONES: usize = 100_000;
 
 fn number(count: usize) -> u32 {
     u32::try_from(count).expect("fewer rows fit into memory")
@@ -163,7 +163,7 @@ impl RowLookups {
         for (number, version) in again {
             let Some(row) = &mut self.rows[number as usize] else { continue };
             match &mut self.newest {
-                // While all rows are read, one that is looked up may come later than those that look it up.
+                // While all rows are read, a looked up row may arrive after the rows that look it up.
                 None if version <= row.version => row.version.part = row.version.part.saturating_add(1),
                 None => row.version = version,
                 // The row's own next change must be newer, even if it is older than the change of the looked up row.
@@ -194,7 +194,7 @@ impl RowLookups {
             table.rows.contains_key(&**key) || table.found.contains_key(key)
         };
         let rows: usize = self.tables.iter().map(|table| table.rows.len() + table.found.len()).sum();
-        if newest.len() > GONE + 2 * rows {
+        if newest.len() > MAX_TOMBSTONES + 2 * rows {
             newest.retain(|place, _| is_there(place));
         }
         self.newest = Some(newest);

@@ -17,21 +17,21 @@ use crate::row::{Column, ColumnValue, RowKey};
 use crate::row_lookups::RowLookups;
 
 /// The most rows in one call. The changes of a transaction become visible together.
-pub const CALL_ROWS: usize = limits::ROWS_PER_INGEST;
+pub const MAX_CALL_ROWS: usize = limits::ROWS_PER_INGEST;
 /// The most rows in a call if more of them need not become visible together. While a node applies a call, other writers
 /// wait.
-pub const USUAL_ROWS: usize = 4_000;
+pub const PREFERRED_CALL_ROWS: usize = 4_000;
 /// The most bytes of relationships in a call, as the cluster counts them.
-pub const CALL_BYTES: usize = limits::IMPORT_ENTRY_BYTES;
+pub const MAX_CALL_BYTES: usize = limits::IMPORT_ENTRY_BYTES;
 /// What the cluster counts for each relationship in addition to the length of its message.
-const DIVIDERS: usize = 48;
+const RELATIONSHIP_OVERHEAD_BYTES: usize = 48;
 /// The most bytes of a whole call.
-const MESSAGE_BYTES: usize = 8 << 20;
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// PostgreSQL may omit an unchanged value only if it takes more than 24 bytes there. Such values are stored with the
 /// row, so that they are known later; their text may be shorter.
-const LEFT_OUT_FROM: usize = 16;
+const MIN_OMITTABLE_BYTES: usize = 16;
 /// The most bytes of content stored with a row.
-const CONTENT_BYTES: usize = 16 << 10;
+const MAX_CONTENT_BYTES: usize = 16 << 10;
 
 /// The change that the cluster stores for a row.
 #[must_use]
@@ -79,10 +79,12 @@ fn would_give(table: &BoundTable, values: &[ColumnValue], lookups: &RowLookups) 
     table.relationships(&all).map_or(true, |given| !given.is_empty())
 }
 
-/// Lets only `most` rows wait for others. The rest give nothing, and follow the rows that they look up all the same.
-pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], most: usize) {
+/// Lets only `max_rows` rows wait for others. The rest give nothing, and follow the rows that they look up all the same.
+pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], max_rows: usize) {
     let waiting = changes.iter_mut().filter(|change| matches!(change.change, Some(row_change::Change::Waits(_))));
-    waiting.skip(most).for_each(|change| change.change = Some(row_change::Change::Gives(wire::RowGives::default())));
+    waiting
+        .skip(max_rows)
+        .for_each(|change| change.change = Some(row_change::Change::Gives(wire::RowGives::default())));
 }
 
 /// The values to store with a row: those that may be omitted later, or `all`, to derive the row again.
@@ -90,7 +92,7 @@ fn content(table: &BoundTable, values: &[ColumnValue], all: bool) -> Vec<u8> {
     let mut kept = Map::new();
     for (column, value) in table.used(values) {
         match value {
-            ColumnValue::Text(text) if all || text.len() >= LEFT_OUT_FROM => {
+            ColumnValue::Text(text) if all || text.len() >= MIN_OMITTABLE_BYTES => {
                 _ = kept.insert(column.to_owned(), Json::from(text.as_str()))
             }
             ColumnValue::Null if all => _ = kept.insert(column.to_owned(), Json::Null),
@@ -101,7 +103,7 @@ fn content(table: &BoundTable, values: &[ColumnValue], all: bool) -> Vec<u8> {
         return Vec::new();
     }
     let text = Json::Object(kept).to_string().into_bytes();
-    if text.len() > CONTENT_BYTES { Vec::new() } else { text }
+    if text.len() > MAX_CONTENT_BYTES { Vec::new() } else { text }
 }
 
 /// Decodes the values that were stored with a row.
@@ -138,7 +140,7 @@ pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
         let last = calls.last_mut().expect("there is one from the start");
         texts = texts + more.0;
         bytes = bytes + more.1;
-        if last.len() >= CALL_ROWS || (!last.is_empty() && (texts > CALL_BYTES || bytes > MESSAGE_BYTES)) {
+        if last.len() >= MAX_CALL_ROWS || (!last.is_empty() && (texts > MAX_CALL_BYTES || bytes > MAX_MESSAGE_BYTES)) {
             calls.push(vec![change]);
             (texts, bytes) = more;
         } else {
@@ -151,7 +153,7 @@ pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
 /// The size that the cluster counts for the relationships of a row, or slightly more.
 fn text_bytes(change: &wire::RowChange) -> usize {
     let Some(row_change::Change::Gives(gives)) = &change.change else { return 0 };
-    let plain = |given: &Relationship| DIVIDERS + given.encoded_len();
+    let plain = |given: &Relationship| RELATIONSHIP_OVERHEAD_BYTES + given.encoded_len();
     // A context may be longer as text than in the message.
     let limited = |given: &Relationship| Some(to_stored_tuple(given.clone()).ok()?.text_bytes());
     let bytes = |given: &Relationship| match &given.optional_caveat {
@@ -224,10 +226,10 @@ relationships = [
         for (id, context) in [("a", ""), (&*"e".repeat(60), ""), ("b", &*context)] {
             let (counted, change) = row(id, context);
             assert!((counted..counted + 8).contains(&text_bytes(&change)), "{counted} {}", text_bytes(&change));
-            let most = CALL_ROWS.min(CALL_BYTES / counted);
-            let calls = calls(vec![change; most + 1]);
-            assert!(calls.iter().all(|call| call.len() <= most), "{counted}");
-            assert_eq!(calls.iter().map(Vec::len).sum::<usize>(), most + 1);
+            let max_rows = MAX_CALL_ROWS.min(MAX_CALL_BYTES / counted);
+            let calls = calls(vec![change; max_rows + 1]);
+            assert!(calls.iter().all(|call| call.len() <= max_rows), "{counted}");
+            assert_eq!(calls.iter().map(Vec::len).sum::<usize>(), max_rows + 1);
         }
     }
 }

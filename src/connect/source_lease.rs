@@ -12,11 +12,11 @@ use crate::error::ConnectorError;
 
 /// How long a call is retried before the source is released: nothing in the source should wait for a cluster that
 /// cannot write.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The longest interval between calls to the cluster when there is nothing to store.
-const HEARTBEAT: Duration = Duration::from_secs(3);
+const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Which process claims which source, and how.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct SourceClaim {
     pub source: String,
     /// Identifies this process.
     pub holder: String,
-    /// The hold lapses after this time without a call from this process.
+    /// The lease lapses after this time without a call from this process.
     pub lapses_after: Duration,
     /// Take over the source from its current holder.
     pub take_over: bool,
@@ -89,7 +89,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         };
         match cluster.open(request).await?.result {
             Some(open_source_response::Result::Opened(opened)) => {
-                let hold = Self {
+                let lease = Self {
                     cluster,
                     source: claim.source.clone(),
                     holder: claim.holder.clone(),
@@ -97,15 +97,15 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     position: opened.position.clone(),
                     counts: opened.counts.unwrap_or_default(),
                     last_heard: Instant::now(),
-                    heartbeat: HEARTBEAT.min(claim.lapses_after / 3),
+                    heartbeat: MAX_HEARTBEAT_INTERVAL.min(claim.lapses_after / 3),
                     findings: SourceFindings::of(&opened.position),
                 };
-                Ok((hold, opened))
+                Ok((lease, opened))
             }
             Some(open_source_response::Result::Held(held)) => {
                 Err(ConnectorError::Held { holder: held.holder, lapses_in: Duration::from_millis(held.lapses_in_ms) })
             }
-            None => Err(unanswered()),
+            None => Err(unknown_response()),
         }
     }
 
@@ -152,14 +152,14 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         self.send(request).await
     }
 
-    /// Keeps the source while it cannot go on yet, and says why, if that is known.
+    /// Renews the lease while the connector cannot continue yet, and stores the reason, if it is known.
     pub async fn wait_for(&mut self, trouble: String) -> Result<(), ConnectorError> {
         let progress =
             (!trouble.is_empty()).then(|| wire::SourceProgress { trouble, ..wire::SourceProgress::default() });
         self.send(wire::IngestRequest { progress, ..self.request(self.position.clone()) }).await.map(drop)
     }
 
-    /// Keeps the source while nothing is stored, and says what was found.
+    /// Renews the lease while there are no changes, and stores the findings.
     pub async fn keep(&mut self) -> Result<(), ConnectorError> {
         let to = self.findings.within(self.position.clone());
         self.send(self.request(to)).await.map(drop)
@@ -180,18 +180,22 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         let since = Instant::now();
         loop {
             let error = match self.cluster.ingest(request.clone()).await {
-                Ok(answer) => return self.judge(answer, request.to),
+                Ok(answer) => return self.apply_response(answer, request.to),
                 Err(error) => error,
             };
-            // The cluster stores it once, however often it arrives.
-            if !error.is_transient || since.elapsed() > PATIENCE {
+            // A retry is safe: the cluster stores a request once, however often it arrives.
+            if !error.is_transient || since.elapsed() > RETRY_TIMEOUT {
                 return Err(error.into());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn judge(&mut self, answer: wire::IngestResponse, to: Vec<u8>) -> Result<wire::IngestStored, ConnectorError> {
+    fn apply_response(
+        &mut self,
+        answer: wire::IngestResponse,
+        to: Vec<u8>,
+    ) -> Result<wire::IngestStored, ConnectorError> {
         match answer.result {
             Some(ingest_response::Result::Stored(stored)) => {
                 self.position = to;
@@ -207,14 +211,14 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             Some(ingest_response::Result::Reconcile(_)) => {
                 Err(ConnectorError::Later("the source must be reconciled; opening it again".to_owned()))
             }
-            None => Err(unanswered()),
+            None => Err(unknown_response()),
         }
     }
 
     fn lost(&self, lost: wire::SourceLost) -> ConnectorError {
         match lost.holder {
             holder if holder == self.holder => ConnectorError::Replaced(holder),
-            // It has released the source since.
+            // The connector that took over has released the source since.
             holder if holder.is_empty() => ConnectorError::Lost("another connector".to_owned()),
             holder => ConnectorError::Lost(holder),
         }
@@ -233,7 +237,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 Ok(())
             }
             Some(begin_reconcile_response::Result::Lost(lost)) => Err(self.lost(lost)),
-            None => Err(unanswered()),
+            None => Err(unknown_response()),
         }
     }
 
@@ -262,7 +266,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 self.findings.unconfirmed = asks.rows + asks.relationships;
                 Ok(SweepResult::Asks(asks))
             }
-            None => Err(unanswered()),
+            None => Err(unknown_response()),
         }
     }
 
@@ -277,11 +281,11 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     /// Releases the source, so that another connector can continue at once.
     pub async fn release(self) {
         let request = wire::ReleaseSourceRequest { source: self.source, epoch: self.epoch, holder: self.holder };
-        // If this call fails, the hold lapses.
-        let _ = tokio::time::timeout(PATIENCE, self.cluster.release(request)).await;
+        // If this call fails, the lease lapses.
+        let _ = tokio::time::timeout(RETRY_TIMEOUT, self.cluster.release(request)).await;
     }
 }
 
-fn unanswered() -> ConnectorError {
+fn unknown_response() -> ConnectorError {
     ConnectorError::Setup("the cluster sent an answer that this version does not know; use a newer version".to_owned())
 }

@@ -48,7 +48,7 @@ pub fn monotonic() -> Instant {
 }
 
 /// The shortest time that counts as sleep. A shorter difference is only the time between reading two clocks.
-const SHORTEST_SLEEP: Duration = Duration::from_millis(50);
+const MIN_SLEEP: Duration = Duration::from_millis(50);
 
 /// A moment whose age includes the time that the machine slept. The monotonic clock stops during sleep, but a state
 /// still ages.
@@ -78,7 +78,7 @@ impl BootInstant {
     fn age_after(self, slept: Duration) -> Duration {
         let asleep = slept.saturating_sub(self.slept);
         let awake = monotonic().saturating_duration_since(self.at);
-        if asleep < SHORTEST_SLEEP { awake } else { awake + asleep }
+        if asleep < MIN_SLEEP { awake } else { awake + asleep }
     }
 
     /// The instant since which the machine has been awake for `awake`.
@@ -117,6 +117,6 @@ mod tests {
         // Simulates that the machine slept between `now` and the reading of the age.
         let slept_since = |slept| BootInstant { slept: Duration::ZERO, ..now }.age_after(slept);
         assert!((7 * second..8 * second).contains(&slept_since(7 * second)));
-        assert!(slept_since(SHORTEST_SLEEP / 2) < second);
+        assert!(slept_since(MIN_SLEEP / 2) < second);
     }
 }

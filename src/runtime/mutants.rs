@@ -102,11 +102,11 @@ impl Mutant {
         if TRIED.get() == Some(self) {
             return true;
         }
-        *CHOSEN.get_or_init(|| std::env::var("QUORATE_MUTANT").ok().map(|name| Self::of(&name))) == Some(self)
+        *CHOSEN.get_or_init(|| std::env::var("QUORATE_MUTANT").ok().map(|name| Self::from_name(&name))) == Some(self)
     }
 
     #[cfg(feature = "mutants")]
-    fn of(name: &str) -> Self {
+    fn from_name(name: &str) -> Self {
         match name {
             "skip-wait" => Self::SkipWait,
             "local-token" => Self::LocalToken,

@@ -26,15 +26,15 @@ use crate::verify::{LEEWAY_S, UnverifiedToken};
 const LOG_TARGET: &str = "quorate_gate::jwt::issuer_keys";
 
 /// How long keys count without contact.
-const KEYS_LAST_S: u64 = 24 * 3600;
+const MAX_KEY_AGE_S: u64 = 24 * 3600;
 /// The age at which keys are fetched again, and so the time in which a withdrawn key stops to count.
 const REFRESH_AFTER_S: u64 = 5 * 60;
 /// The shortest time between two fetches that tokens cause.
 const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(30);
 /// The time limit of a fetch, with discovery.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most requests that wait for a fetch. Further ones are judged by the keys from before.
-const MAX_WAITING: usize = 10_000;
+/// The most requests that wait for a fetch. The tokens of further requests are verified with the previous keys.
+const MAX_WAITING_REQUESTS: usize = 10_000;
 /// The folder for the keys of all issuers, in that of a node or an edge.
 pub const ISSUER_KEYS_FOLDER: &str = "issuer-keys";
 
@@ -105,7 +105,7 @@ impl IssuerKeys {
     #[must_use]
     pub fn current(&self, now_s: u64) -> Option<Arc<Keys>> {
         let fetched = self.fetched.load();
-        fetched.as_ref().filter(|it| now_s < it.at_s + KEYS_LAST_S).map(|fetched| Arc::clone(&fetched.keys))
+        fetched.as_ref().filter(|it| now_s < it.at_s + MAX_KEY_AGE_S).map(|fetched| Arc::clone(&fetched.keys))
     }
 
     /// When the issuer last answered, in seconds since 1970.
@@ -134,7 +134,7 @@ impl IssuerKeys {
             }
         }
         let mut is_fetching = self.is_fetching.subscribe();
-        let may_wait = *is_fetching.borrow_and_update() && self.is_fetching.receiver_count() <= MAX_WAITING;
+        let may_wait = *is_fetching.borrow_and_update() && self.is_fetching.receiver_count() <= MAX_WAITING_REQUESTS;
         // An error means that nobody needs these keys any more.
         may_wait.then_some(async move { _ = is_fetching.changed().await })
     }
@@ -184,7 +184,7 @@ impl IssuerKeys {
 fn save(file: &Path, saved: &Saved) -> std::io::Result<()> {
     // The key file and the rules of an edge can name the same issuer.
     static SAVING: Mutex<()> = Mutex::new(());
-    let _alone = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let bytes = serde_json::to_vec(saved)?;
     atomic_file::replace(file, &file.with_extension("tmp"), &bytes, Access::Umask, Durability::Content)
@@ -255,7 +255,7 @@ mod tests {
         assert!(finds(&start(&address), "k1").await);
         let again = start(&address);
         let at_s = again.fetched_at_s().expect("they were saved");
-        assert!(again.current(at_s + KEYS_LAST_S - 1).is_some() && again.current(at_s + KEYS_LAST_S).is_none());
+        assert!(again.current(at_s + MAX_KEY_AGE_S - 1).is_some() && again.current(at_s + MAX_KEY_AGE_S).is_none());
         let (other, fetches) = issuer("/other").await;
         assert!(!finds(&start(&other), "k1").await && fetches.load(Relaxed) == 0, "it describes another issuer");
     }

@@ -11,9 +11,9 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 
 /// The most keys in a file; a token without a key id is tried with each.
-const MOST: usize = 100;
+const MAX_KEYS: usize = 100;
 /// The most bytes in a file of public keys.
-const FILE_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Keys that tokens may be signed with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,8 +58,8 @@ pub enum KeysError {
 impl Keys {
     /// Reads a file in either format.
     pub fn read_file(path: &Path) -> Result<Self, KeysError> {
-        if std::fs::metadata(path)?.len() > FILE_BYTES {
-            return Err(KeysError::Form(format!("the file is longer than {FILE_BYTES} bytes")));
+        if std::fs::metadata(path)?.len() > MAX_FILE_BYTES {
+            return Err(KeysError::Form(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
         Self::read(&text_encoding::bytes_from_file(path)?)
     }
@@ -68,18 +68,20 @@ impl Keys {
     pub fn read(text: &[u8]) -> Result<Self, KeysError> {
         let form = |message: &str| KeysError::Form(message.to_owned());
         let keys = if text.trim_ascii_start().first() == Some(&b'{') {
-            of_jwks(text)?
+            keys_from_jwks(text)?
         } else {
             let blocks = SubjectPublicKeyInfoDer::pem_slice_iter(text);
             let read = |block: Result<SubjectPublicKeyInfoDer<'static>, _>| {
                 let block = block.map_err(|_| form("this is neither PEM nor a JSON Web Key Set"))?;
-                of_der(&block).ok_or_else(|| form("a key is neither RSA, P-256, P-384 nor Ed25519"))
+                key_from_der(&block).ok_or_else(|| form("a key is neither RSA, P-256, P-384 nor Ed25519"))
             };
             blocks.map(read).collect::<Result<Vec<_>, _>>()?
         };
         match keys.len() {
             0 => Err(form(none_in(text))),
-            found if found > MOST => Err(KeysError::Form(format!("{found} keys are more than the limit of {MOST}"))),
+            found if found > MAX_KEYS => {
+                Err(KeysError::Form(format!("{found} keys are more than the limit of {MAX_KEYS}")))
+            }
             _ => Ok(Self { keys }),
         }
     }
@@ -112,7 +114,7 @@ fn none_in(text: &[u8]) -> &'static str {
 }
 
 /// The keys of a set that can verify signatures. Other keys are ignored.
-fn of_jwks(text: &[u8]) -> Result<Vec<Key>, KeysError> {
+fn keys_from_jwks(text: &[u8]) -> Result<Vec<Key>, KeysError> {
     let wrong = |error: &dyn fmt::Display| KeysError::Form(format!("this is not a JSON Web Key Set: {error}"));
     let set: Value = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
     let keys = set.get("keys").and_then(Value::as_array).ok_or_else(|| wrong(&"it has no list `keys`"))?;
@@ -126,7 +128,7 @@ fn verifies(key: &Value) -> bool {
     is_for_signatures && operations.is_none_or(|all| all.iter().any(|one| one == "verify"))
 }
 
-fn of_jwk(key: &Value) -> Option<Key> {
+fn key_from_jwk(key: &Value) -> Option<Key> {
     let text = |name: &str| key.get(name).and_then(Value::as_str);
     let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
     let point = |size: usize| {
@@ -145,25 +147,30 @@ fn of_jwk(key: &Value) -> Option<Key> {
 }
 
 /// The key of a SubjectPublicKeyInfo.
-fn of_der(mut der: &[u8]) -> Option<Key> {
+fn key_from_der(mut der: &[u8]) -> Option<Key> {
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
     const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
     const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
     const P384: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x22];
     const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
-    let mut info = take(&mut der, SEQUENCE)?;
-    let mut algorithm = take(&mut info, SEQUENCE)?;
+    let mut info = read_element(&mut der, SEQUENCE)?;
+    let mut algorithm = read_element(&mut info, SEQUENCE)?;
     // The first byte of a bit string is the number of unused bits in the last byte.
-    let (0, key) = take(&mut info, BITS)?.split_first().map(|(unused, key)| (*unused, key))? else { return None };
-    let name = take(&mut algorithm, OBJECT_ID)?;
+    let (0, key) = read_element(&mut info, BITS)?.split_first().map(|(unused, key)| (*unused, key))? else {
+        return None;
+    };
+    let name = read_element(&mut algorithm, OBJECT_ID)?;
     let material = if name == RSA {
         let mut numbers = key;
-        let mut numbers = take(&mut numbers, SEQUENCE)?;
-        Material::Rsa { n: number(take(&mut numbers, INTEGER)?), e: number(take(&mut numbers, INTEGER)?) }
+        let mut numbers = read_element(&mut numbers, SEQUENCE)?;
+        Material::Rsa {
+            n: number(read_element(&mut numbers, INTEGER)?),
+            e: number(read_element(&mut numbers, INTEGER)?),
+        }
     } else if name == ED25519 {
         Material::Ed25519(key.to_vec())
     } else if name == EC {
-        match take(&mut algorithm, OBJECT_ID)? {
+        match read_element(&mut algorithm, OBJECT_ID)? {
             curve if curve == P256 => Material::P256(key.to_vec()),
             curve if curve == P384 => Material::P384(key.to_vec()),
             _ => return None,
@@ -177,7 +184,7 @@ fn of_der(mut der: &[u8]) -> Option<Key> {
 // A minimal DER parser for public keys.
 
 /// Takes the next value of type `tag` from `bytes`.
-pub(crate) fn take<'b>(bytes: &mut &'b [u8], tag: u8) -> Option<&'b [u8]> {
+pub(crate) fn read_element<'b>(bytes: &mut &'b [u8], tag: u8) -> Option<&'b [u8]> {
     let [found, length, rest @ ..] = *bytes else { return None };
     let (length, rest) = match length {
         0..=0x7f => (usize::from(*length), rest),

@@ -28,7 +28,7 @@ fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Str
     format!("{signed}.{}", encode(&sign(signed.as_bytes())))
 }
 
-fn judged(token: &str, keys: &Keys, settings: &JwtSettings) -> Result<Value, TokenFault> {
+fn verified_subject(token: &str, keys: &Keys, settings: &JwtSettings) -> Result<Value, TokenFault> {
     claims(token, Some(keys), settings, NOW).map(|claims| claims["sub"].clone())
 }
 
@@ -37,20 +37,20 @@ fn rsa_keys_of_both_forms_verify_what_openssl_signed() {
     for keys in [JWKS, PEM] {
         let keys = Keys::read(keys).expect("one key");
         for token in [RS256, PS256] {
-            assert_eq!(judged(token, &keys, &JwtSettings::default()), Ok(json!("ann")));
+            assert_eq!(verified_subject(token, &keys, &JwtSettings::default()), Ok(json!("ann")));
             // One bit of the signed text, and one of the signature.
             for at in [30, token.len() - 30] {
                 let mut forged = token.as_bytes().to_vec();
                 forged[at] = if forged[at] == b'A' { b'B' } else { b'A' };
                 let forged = String::from_utf8(forged).expect("ASCII");
-                assert!(judged(&forged, &keys, &JwtSettings::default()).is_err(), "{at}");
+                assert!(verified_subject(&forged, &keys, &JwtSettings::default()).is_err(), "{at}");
             }
         }
     }
 }
 
 #[test]
-fn the_key_decides_by_which_algorithm_a_signature_is_judged() {
+fn the_key_decides_by_which_algorithm_a_signature_is_verified() {
     let random = SystemRandom::new();
     let pair = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).expect("randomness");
     let pair =
@@ -66,8 +66,11 @@ fn the_key_decides_by_which_algorithm_a_signature_is_judged() {
     let by_edwards = |message: &[u8]| edwards.sign(message).as_ref().to_vec();
     let settings = JwtSettings::default();
     let ann = Ok(json!("ann"));
-    assert_eq!(judged(&token(&json!({ "alg": "ES256" }), &good, by_ec), &keys, &settings), ann);
-    assert_eq!(judged(&token(&json!({ "alg": "EdDSA", "kid": "any" }), &good, by_edwards), &keys, &settings), ann);
+    assert_eq!(verified_subject(&token(&json!({ "alg": "ES256" }), &good, by_ec), &keys, &settings), ann);
+    assert_eq!(
+        verified_subject(&token(&json!({ "alg": "EdDSA", "kid": "any" }), &good, by_edwards), &keys, &settings),
+        ann
+    );
     for header in [
         json!({ "alg": "none" }),
         json!({ "alg": "HS256" }),
@@ -75,16 +78,20 @@ fn the_key_decides_by_which_algorithm_a_signature_is_judged() {
         json!({ "alg": "RS256" }),
         json!({ "alg": "ES256", "kid": "other" }),
     ] {
-        assert_eq!(judged(&token(&header, &good, by_ec), &keys, &settings), Err(TokenFault::Signature), "{header}");
+        assert_eq!(
+            verified_subject(&token(&header, &good, by_ec), &keys, &settings),
+            Err(TokenFault::Signature),
+            "{header}"
+        );
     }
     // A public key must not serve as a shared secret, whatever the token claims.
     let unsigned = token(&json!({ "alg": "none" }), &good, |_| Vec::new());
-    assert_eq!(judged(&unsigned, &keys, &settings), Err(TokenFault::Signature));
+    assert_eq!(verified_subject(&unsigned, &keys, &settings), Err(TokenFault::Signature));
     let named = Keys::read(json!({ "keys": [ec] }).to_string().as_bytes()).expect("one key");
     let newer = token(&json!({ "alg": "ES256", "kid": "newer" }), &good, by_ec);
-    assert_eq!(judged(&newer, &named, &settings), Err(TokenFault::KeyId));
+    assert_eq!(verified_subject(&newer, &named, &settings), Err(TokenFault::KeyId));
     let critical = token(&json!({ "alg": "ES256", "crit": ["b64"] }), &good, by_ec);
-    assert_eq!(judged(&critical, &keys, &settings), Err(TokenFault::Critical));
+    assert_eq!(verified_subject(&critical, &keys, &settings), Err(TokenFault::Critical));
 }
 
 #[test]
@@ -100,7 +107,10 @@ fn a_key_is_used_as_it_says() {
     let token = signer.token(&json!({ "sub": "ann" }));
     let settings = JwtSettings::default();
     for alg in ["EdDSA", "Ed25519"] {
-        assert_eq!(judged(&token, &keys(&json!({ "alg": alg })).expect("one key"), &settings), Ok(json!("ann")));
+        assert_eq!(
+            verified_subject(&token, &keys(&json!({ "alg": alg })).expect("one key"), &settings),
+            Ok(json!("ann"))
+        );
     }
     for (more, fault) in [
         (json!({ "alg": "ES256" }), Some(TokenFault::Signature)),
@@ -108,30 +118,30 @@ fn a_key_is_used_as_it_says() {
         (json!({ "key_ops": ["sign"] }), None),
     ] {
         let found = keys(&more);
-        assert_eq!(found.ok().map(|keys| judged(&token, &keys, &settings)), fault.map(Err), "{more}");
+        assert_eq!(found.ok().map(|keys| verified_subject(&token, &keys, &settings)), fault.map(Err), "{more}");
     }
     // Keys in PEM do not say it, so the file can.
     let pem = Keys::read(PEM).expect("one key");
     let only = |algorithm: &str| JwtSettings { algorithm: Some(algorithm.to_owned()), ..JwtSettings::default() };
-    assert_eq!(judged(RS256, &pem, &only("RS256")), Ok(json!("ann")));
-    assert_eq!(judged(PS256, &pem, &only("RS256")), Err(TokenFault::Signature));
+    assert_eq!(verified_subject(RS256, &pem, &only("RS256")), Ok(json!("ann")));
+    assert_eq!(verified_subject(PS256, &pem, &only("RS256")), Err(TokenFault::Signature));
 }
 
 #[test]
 fn a_token_for_another_purpose_can_be_refused() {
     let signer = Signer::generate();
     let keys = Keys::read(signer.keys().as_bytes()).expect("one key");
-    let judge = |typ: Value, types: &[&str]| {
+    let verify_type = |typ: Value, types: &[&str]| {
         let types = types.iter().map(|one| (*one).to_owned()).collect();
         let token = signer.token_with(&json!({ "alg": "EdDSA", "typ": typ }), &json!({ "sub": "ann" }));
-        judged(&token, &keys, &JwtSettings { types, ..JwtSettings::default() }).map(drop)
+        verified_subject(&token, &keys, &JwtSettings { types, ..JwtSettings::default() }).map(drop)
     };
     for typ in [json!("JWT"), json!("at+JWT"), json!("application/at+jwt"), json!(null)] {
-        assert_eq!(judge(typ.clone(), &["jwt", "at+jwt"]), Ok(()), "{typ}");
+        assert_eq!(verify_type(typ.clone(), &["jwt", "at+jwt"]), Ok(()), "{typ}");
     }
-    assert_eq!(judge(json!("logout+jwt"), &["jwt", "at+jwt"]), Err(TokenFault::Type));
-    assert_eq!(judge(json!("JWT"), &["at+jwt"]), Err(TokenFault::Type));
-    assert_eq!(judge(json!("logout+jwt"), &[]), Ok(()));
+    assert_eq!(verify_type(json!("logout+jwt"), &["jwt", "at+jwt"]), Err(TokenFault::Type));
+    assert_eq!(verify_type(json!("JWT"), &["at+jwt"]), Err(TokenFault::Type));
+    assert_eq!(verify_type(json!("logout+jwt"), &[]), Ok(()));
 }
 
 #[test]
@@ -142,7 +152,7 @@ fn a_token_has_its_time_its_issuer_and_its_audience() {
         ..JwtSettings::default()
     };
     let keys = Keys::read(PEM).expect("one key");
-    let by = |settings: &JwtSettings| judged(RS256, &keys, settings).map(drop);
+    let by = |settings: &JwtSettings| verified_subject(RS256, &keys, settings).map(drop);
     assert_eq!(by(&settings(Some("https://id.example"), Some("site"))), Ok(()));
     assert_eq!(by(&settings(Some("https://id.example/"), None)), Err(TokenFault::Issuer));
     assert_eq!(by(&settings(None, Some("sit"))), Err(TokenFault::Audience));

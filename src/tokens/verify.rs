@@ -15,7 +15,7 @@ use crate::{JwtSettings, token_type};
 /// The greatest difference between the clocks of the signer and the verifier, in seconds.
 pub(crate) const LEEWAY_S: u64 = 30;
 /// The longest accepted token, in bytes.
-const LONGEST_BYTES: usize = 16 << 10;
+const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 /// Why a token is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +73,7 @@ impl UnverifiedToken {
     /// Reads a token; `None` if the text is none.
     #[must_use]
     pub fn read(token: &str) -> Option<Self> {
-        let (signed, _) = token.rsplit_once('.').filter(|_| token.len() <= LONGEST_BYTES)?;
+        let (signed, _) = token.rsplit_once('.').filter(|_| token.len() <= MAX_TOKEN_BYTES)?;
         let (header, payload) = signed.split_once('.')?;
         let text = |part: &str, name: &str| object(part).ok().map(|it| it.get(name)?.as_str().map(str::to_owned));
         Some(Self { key_id: text(header, "kid")?, issuer: text(payload, "iss")? })
@@ -100,7 +100,7 @@ pub fn claims(
     settings: &JwtSettings,
     now: u64,
 ) -> Result<Map<String, Value>, TokenFault> {
-    if token.len() > LONGEST_BYTES {
+    if token.len() > MAX_TOKEN_BYTES {
         return Err(TokenFault::Length);
     }
     let (signed, signature) = token.rsplit_once('.').ok_or(TokenFault::Form)?;
@@ -131,7 +131,7 @@ pub fn claims(
         }
     }
     let claims = object(payload)?;
-    judge(&claims, settings, now)?;
+    validate_claims(&claims, settings, now)?;
     Ok(claims)
 }
 
@@ -140,7 +140,7 @@ fn object(part: &str) -> Result<Map<String, Value>, TokenFault> {
     serde_json::from_slice(&text).map_err(|_| TokenFault::Form)
 }
 
-fn judge(claims: &Map<String, Value>, settings: &JwtSettings, now: u64) -> Result<(), TokenFault> {
+fn validate_claims(claims: &Map<String, Value>, settings: &JwtSettings, now: u64) -> Result<(), TokenFault> {
     let time = |name: &str| claims.get(name).map(|time| time.as_f64().ok_or(TokenFault::Time)).transpose();
     let now = now as f64;
     let leeway = LEEWAY_S as f64;

@@ -24,8 +24,8 @@ use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::Mapping;
-use crate::retry::{AttemptProgress, Connector, persist};
-use crate::row_relationships::{USUAL_ROWS, calls};
+use crate::retry::{AttemptProgress, Connector, follow_with_retries};
+use crate::row_relationships::{PREFERRED_CALL_ROWS, calls};
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
 use crate::source_registration::{register_again, relations};
 
@@ -78,45 +78,45 @@ impl JsonLinesConnector {
     pub async fn follow<C: ConnectorApi>(
         self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         if self.follows && self.file != Path::new("-") {
-            return persist(self, None, cluster, tell, stop).await;
+            return follow_with_retries(self, None, cluster, listener, stop).await;
         }
-        self.run(cluster, tell, stop).await.map(drop)
+        self.run(cluster, listener, stop).await.map(drop)
     }
 
     /// Stores the lines of the file, continuing where the last run ended.
     pub async fn run<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
     ) -> Result<ReadSummary, ConnectorError> {
-        self.run_again(cluster, tell, stop, &mut false).await
+        self.run_again(cluster, listener, stop, &mut false).await
     }
 
     async fn run_again<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
         is_registered: &mut bool,
     ) -> Result<ReadSummary, ConnectorError> {
         register_again(cluster, &self.mapping, is_registered).await?;
         let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (hold, opened) =
+        let (lease, opened) =
             SourceLease::open(cluster, &self.claim, mapping, "lines".to_owned(), relations(&self.mapping)).await?;
-        let mut session = Session { job: self, hold, tell, done: ReadSummary::default() };
+        let mut session = Session { job: self, lease, listener, done: ReadSummary::default() };
         let ended = session.run(&opened, stop).await;
-        let parked = session.hold.counts().parked;
-        let dead = session.hold.counts().dead;
+        let parked = session.lease.counts().parked;
+        let dead = session.lease.counts().dead;
         if (parked, dead) != (0, 0) {
-            tell(ConnectorEvent::Unapplied { source: self.mapping.source().to_owned(), parked, dead });
+            listener(ConnectorEvent::Unapplied { source: self.mapping.source().to_owned(), parked, dead });
         }
-        let Session { hold, done, .. } = session;
-        hold.release().await;
+        let Session { lease, done, .. } = session;
+        lease.release().await;
         ended.map(|()| done)
     }
 
@@ -156,13 +156,13 @@ impl Connector for JsonLinesConnector {
     async fn attempt<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
         _again: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         // An invalid line stays invalid, so it ends the run, whatever was read before.
-        self.run_again(cluster, tell, stop, &mut progress.is_registered).await.map(drop)
+        self.run_again(cluster, listener, stop, &mut progress.is_registered).await.map(drop)
     }
 }
 
@@ -180,8 +180,8 @@ fn is_due(opened: &wire::SourceOpened) -> bool {
 
 struct Session<'j, 'c, C> {
     job: &'j JsonLinesConnector,
-    hold: SourceLease<'c, C>,
-    tell: EventListener<'j>,
+    lease: SourceLease<'c, C>,
+    listener: EventListener<'j>,
     done: ReadSummary,
 }
 
@@ -192,15 +192,15 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             let message = "rows may be missing for good: write all rows to a file, and read it with --full";
             return Err(ConnectorError::Setup(message.to_owned()));
         }
-        let place =
+        let position =
             if is_due || self.job.is_full { FilePosition::default() } else { FilePosition::read(&opened.position) };
-        let mut place = place.in_epoch(self.hold.epoch());
-        // Before anything begins that only the lines of the file could end.
+        let mut position = position.in_epoch(self.lease.epoch());
+        // Opens the file before a reconcile can begin, which only the file's lines could complete.
         let mut reader =
-            LineReader::open(&self.job.file, &mut place, self.job.follows).await.map_err(ConnectorError::Setup)?;
+            LineReader::open(&self.job.file, &mut position, self.job.follows).await.map_err(ConnectorError::Setup)?;
         if is_due || self.job.is_full {
-            self.hold.begin_reconcile(place.next_step().to_bytes()).await?;
-            place = place.next_step();
+            self.lease.begin_reconcile(position.next_step().to_bytes()).await?;
+            position = position.next_step();
         }
         if (is_due || opened.phase() == wire::ReconcilePhase::Sweeping) && !self.job.is_full {
             self.sweep(stop).await?;
@@ -208,28 +208,28 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         loop {
             let lines = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                lines = reader.next(USUAL_ROWS) => {
+                lines = reader.next(PREFERRED_CALL_ROWS) => {
                     lines.map_err(|said| ConnectorError::Setup(format!("{}: {said}", self.job.file.display())))?
                 }
-                () = tokio::time::sleep(self.hold.heartbeat()) => {
-                    self.store(Vec::new(), &place).await?;
+                () = tokio::time::sleep(self.lease.heartbeat()) => {
+                    self.store(Vec::new(), &position).await?;
                     continue;
                 }
             };
             if lines.is_empty() && self.job.follows {
-                // A file that was put in its place may continue it.
-                reader = LineReader::open(&self.job.file, &mut place, true).await.map_err(ConnectorError::Setup)?;
+                // A file that has replaced this one under its name may have further lines.
+                reader = LineReader::open(&self.job.file, &mut position, true).await.map_err(ConnectorError::Setup)?;
                 continue;
             }
             if lines.is_empty() {
                 break;
             }
-            self.lines(lines, &mut place).await?;
+            self.lines(lines, &mut position).await?;
         }
         if self.job.is_full { self.sweep(stop).await } else { Ok(()) }
     }
 
-    async fn lines(&mut self, lines: Vec<reader::Line>, place: &mut FilePosition) -> Result<(), ConnectorError> {
+    async fn lines(&mut self, lines: Vec<reader::Line>, position: &mut FilePosition) -> Result<(), ConnectorError> {
         // Keeps each row once, with the greatest version, wherever that line is.
         let mut rows: HashMap<String, wire::RowChange> = HashMap::new();
         let Some(end) = lines.last().map(|line| line.end) else { return Ok(()) };
@@ -246,20 +246,20 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         let mut calls = calls(rows.into_values().collect());
         let last = calls.pop().unwrap_or_default();
         for call in calls {
-            *place = place.next_step();
-            self.store(call, place).await?;
+            *position = position.next_step();
+            self.store(call, position).await?;
         }
-        *place = place.at(end);
-        self.store(last, place).await?;
+        *position = position.at(end);
+        self.store(last, position).await?;
         self.done.lines += lines.len() as u64;
-        (self.tell)(ConnectorEvent::Stored { position: place.to_string(), rows: lines.len(), behind: 0 });
+        (self.listener)(ConnectorEvent::Stored { position: position.to_string(), rows: lines.len(), behind: 0 });
         Ok(())
     }
 
-    async fn store(&mut self, changes: Vec<wire::RowChange>, place: &FilePosition) -> Result<(), ConnectorError> {
-        let progress = wire::SourceProgress { position: place.to_string(), ..wire::SourceProgress::default() };
-        let mark = PositionUpdate { position: place.to_bytes(), progress, ..PositionUpdate::default() };
-        self.done.outdated += self.hold.store(changes, mark).await?.outdated;
+    async fn store(&mut self, changes: Vec<wire::RowChange>, position: &FilePosition) -> Result<(), ConnectorError> {
+        let progress = wire::SourceProgress { position: position.to_string(), ..wire::SourceProgress::default() };
+        let mark = PositionUpdate { position: position.to_bytes(), progress, ..PositionUpdate::default() };
+        self.done.outdated += self.lease.store(changes, mark).await?.outdated;
         Ok(())
     }
 
@@ -268,21 +268,21 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         let mut cursor = Vec::new();
         let mut was_told = false;
         while !stop.is_cancelled() {
-            match self.hold.sweep(0, false, &mut cursor).await? {
+            match self.lease.sweep(0, false, &mut cursor).await? {
                 SweepResult::Done => return Ok(()),
                 SweepResult::More => {}
                 SweepResult::Asks(asks) => {
                     let is_first = !std::mem::replace(&mut was_told, true);
                     if is_first {
-                        (self.tell)(ConnectorEvent::Asks {
+                        (self.listener)(ConnectorEvent::Asks {
                             source: self.job.mapping.source().to_owned(),
                             rows: (asks.rows, asks.of_rows),
                             relationships: (asks.relationships, asks.of_relationships),
                             examples: asks.examples,
                         });
                     }
-                    if is_first || self.hold.silence() > self.hold.heartbeat() {
-                        self.hold.keep().await?;
+                    if is_first || self.lease.silence() > self.lease.heartbeat() {
+                        self.lease.keep().await?;
                     }
                     tokio::select! {
                         () = stop.cancelled() => {}

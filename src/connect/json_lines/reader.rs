@@ -12,13 +12,13 @@ use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, BufReader};
 
 /// The longest line.
-const MAX_LINE: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
 /// The size of the read buffer.
-const BUFFER: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 /// The most bytes of a file's beginning that are hashed to recognize it.
-const KNOWN_BY: u64 = 256;
+const MAX_FINGERPRINT_BYTES: u64 = 256;
 /// How often the end of a file is checked for more.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Which file was read, and up to where.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -95,36 +95,42 @@ fn id_of(file: &Metadata) -> FileId {
 }
 
 impl LineReader {
-    /// Opens `file` after `place`. If `place` is of another file, resets it and starts at the beginning.
-    pub(super) async fn open(file: &Path, place: &mut FilePosition, follows: bool) -> Result<Self, String> {
+    /// Opens `file` after `position`. If `position` is of another file, resets it and starts at the beginning.
+    pub(super) async fn open(file: &Path, position: &mut FilePosition, follows: bool) -> Result<Self, String> {
         if file == Path::new("-") {
             // Standard input cannot be read again; versions protect against lines that are repeated.
-            *place = FilePosition { step: place.step, epoch: place.epoch, ..FilePosition::default() };
+            *position = FilePosition { step: position.step, epoch: position.epoch, ..FilePosition::default() };
             return Ok(Self::new(Box::new(tokio::io::stdin()), LineEnd::default(), follows));
         }
-        let (opened, id) =
-            Self::open_file(file, place).await.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-        let reader = Self::new(Box::new(opened), place.end, follows);
+        let (opened, id) = Self::open_file(file, position)
+            .await
+            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let reader = Self::new(Box::new(opened), position.end, follows);
         Ok(Self { opened: Some((file.to_owned(), id)), ..reader })
     }
 
     fn new(input: Box<dyn AsyncRead + Send + Unpin>, end: LineEnd, follows: bool) -> Self {
-        Self { input: BufReader::with_capacity(BUFFER, input), partial: Vec::new(), end, follows, opened: None }
+        Self { input: BufReader::with_capacity(BUFFER_BYTES, input), partial: Vec::new(), end, follows, opened: None }
     }
 
-    async fn open_file(path: &Path, place: &mut FilePosition) -> io::Result<(File, FileId)> {
+    async fn open_file(path: &Path, position: &mut FilePosition) -> io::Result<(File, FileId)> {
         let mut file = File::open(path).await?;
         let found = file.metadata().await?;
         let length = found.len();
-        let is_same = place.known > 0
-            && length >= place.end.bytes
-            && digest(&mut file, place.known).await? == (place.file.clone(), place.known);
+        let is_same = position.known > 0
+            && length >= position.end.bytes
+            && digest(&mut file, position.known).await? == (position.file.clone(), position.known);
         if !is_same {
-            let (digest, known) = digest(&mut file, KNOWN_BY).await?;
-            *place =
-                FilePosition { file: digest, known, end: LineEnd::default(), step: place.step, epoch: place.epoch };
+            let (digest, known) = digest(&mut file, MAX_FINGERPRINT_BYTES).await?;
+            *position = FilePosition {
+                file: digest,
+                known,
+                end: LineEnd::default(),
+                step: position.step,
+                epoch: position.epoch,
+            };
         }
-        file.seek(SeekFrom::Start(place.end.bytes)).await?;
+        file.seek(SeekFrom::Start(position.end.bytes)).await?;
         Ok((file, id_of(&found)))
     }
 
@@ -136,9 +142,9 @@ impl LineReader {
         now.is_ok_and(|now| id_of(&now) != *id || now.len() < self.end.bytes)
     }
 
-    /// The available lines, at most `most`. Waits for the first; empty at the end of the file, or once another file has
+    /// The available lines, at most `max_lines`. Waits for the first; empty at the end of the file, or once another file has
     /// its name and nothing more came in this one.
-    pub(super) async fn next(&mut self, most: usize) -> Result<Vec<Line>, String> {
+    pub(super) async fn next(&mut self, max_lines: usize) -> Result<Vec<Line>, String> {
         let mut is_replaced = false;
         while !self.fill().await? {
             if is_replaced {
@@ -155,7 +161,7 @@ impl LineReader {
             let text = text.strip_prefix('\u{FEFF}').filter(|_| self.end.lines == 1).unwrap_or(&text);
             // An empty line has no content, but counts as a line.
             lines.push(Line { text: text.trim().to_owned(), end: self.end });
-            if lines.len() < most && self.input.buffer().contains(&b'\n') {
+            if lines.len() < max_lines && self.input.buffer().contains(&b'\n') {
                 self.fill().await?;
             }
         }
@@ -164,24 +170,24 @@ impl LineReader {
 
     /// Reads a line into `partial`; returns false if the line may still be incomplete.
     async fn fill(&mut self) -> Result<bool, String> {
-        let room = (MAX_LINE + 1).saturating_sub(self.partial.len()) as u64;
-        let mut input = (&mut self.input).take(room);
+        let max_bytes = (MAX_LINE_BYTES + 1).saturating_sub(self.partial.len()) as u64;
+        let mut input = (&mut self.input).take(max_bytes);
         input.read_until(b'\n', &mut self.partial).await.map_err(|error| format!("cannot read further: {error}"))?;
-        if self.partial.len() > MAX_LINE {
+        if self.partial.len() > MAX_LINE_BYTES {
             return Err(format!("line {} is longer than 1 MiB", self.end.lines + 1));
         }
         if self.partial.ends_with(b"\n") || !self.follows {
             return Ok(true);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         Ok(false)
     }
 }
 
-/// The digest of the first `most` bytes, and the number of bytes hashed.
-async fn digest(file: &mut File, most: u64) -> io::Result<(String, u64)> {
+/// The digest of the first `max_bytes` bytes, and the number of bytes hashed.
+async fn digest(file: &mut File, max_bytes: u64) -> io::Result<(String, u64)> {
     let mut beginning = Vec::new();
     file.seek(SeekFrom::Start(0)).await?;
-    (&mut *file).take(most).read_to_end(&mut beginning).await?;
+    (&mut *file).take(max_bytes).read_to_end(&mut beginning).await?;
     Ok((blake3::hash(&beginning).to_hex()[..16].to_owned(), beginning.len() as u64))
 }

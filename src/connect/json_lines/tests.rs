@@ -7,14 +7,14 @@ use quorate_core::model::{ObjectRef, SubjectRef, TupleKey};
 use super::reader::LineEnd;
 use super::*;
 
-async fn read(file: &std::path::Path, place: &mut FilePosition) -> Vec<String> {
-    let mut reader = LineReader::open(file, place, false).await.expect("readable");
+async fn read(file: &std::path::Path, position: &mut FilePosition) -> Vec<String> {
+    let mut reader = LineReader::open(file, position, false).await.expect("readable");
     let mut texts = Vec::new();
     loop {
         let lines = reader.next(2).await.expect("text");
         let Some(last) = lines.last() else { return texts };
         assert!(lines.len() <= 2);
-        *place = place.at(last.end);
+        *position = position.at(last.end);
         texts.extend(lines.into_iter().map(|line| line.text));
     }
 }
@@ -24,18 +24,18 @@ async fn a_file_that_grows_is_read_on_and_another_one_from_its_beginning() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("changes.jsonl");
     std::fs::write(&path, "\u{FEFF}a\nb\r\n\nc").expect("written");
-    let mut place = FilePosition::default();
-    assert_eq!(read(&path, &mut place).await, ["a", "b", "", "c"]);
-    assert_eq!(read(&path, &mut place).await, [""; 0]);
+    let mut position = FilePosition::default();
+    assert_eq!(read(&path, &mut position).await, ["a", "b", "", "c"]);
+    assert_eq!(read(&path, &mut position).await, [""; 0]);
     let mut file = std::fs::OpenOptions::new().append(true).open(&path).expect("writable");
     writeln!(file, "\nd").expect("written");
-    let again = FilePosition::read(&place.to_bytes());
-    assert_eq!(again, place);
-    assert_eq!(read(&path, &mut place).await, ["", "d"], "the line break after c is an empty line now");
+    let again = FilePosition::read(&position.to_bytes());
+    assert_eq!(again, position);
+    assert_eq!(read(&path, &mut position).await, ["", "d"], "the line break after c is an empty line now");
     std::fs::write(&path, "x\ny\nz and more than there was\n").expect("written");
-    assert_eq!(read(&path, &mut place).await.len(), 3);
+    assert_eq!(read(&path, &mut position).await.len(), 3);
     std::fs::write(&path, "x\n").expect("written");
-    assert_eq!(read(&path, &mut place).await, ["x"], "it is shorter than what was read");
+    assert_eq!(read(&path, &mut position).await, ["x"], "it is shorter than what was read");
 }
 
 #[tokio::test]
@@ -44,8 +44,8 @@ async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
     let path = folder.path().join("changes.jsonl");
     let away = folder.path().join("away");
     std::fs::write(&path, "a\n").expect("written");
-    let mut place = FilePosition::default();
-    let mut reader = LineReader::open(&path, &mut place, true).await.expect("readable");
+    let mut position = FilePosition::default();
+    let mut reader = LineReader::open(&path, &mut position, true).await.expect("readable");
     let texts = |lines: Vec<reader::Line>| lines.into_iter().map(|line| line.text).collect::<Vec<_>>();
     assert_eq!(texts(reader.next(9).await.expect("text")), ["a"]);
     let append = |path: &std::path::Path, text: &str| {
@@ -59,8 +59,8 @@ async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
     std::fs::copy(&away, &path).expect("copied");
     append(&path, "c\n");
     assert_eq!(texts(reader.next(9).await.expect("text")), [""; 0]);
-    place = place.at(LineEnd { bytes: 4, lines: 2 });
-    let mut reader = LineReader::open(&path, &mut place, true).await.expect("readable");
+    position = position.at(LineEnd { bytes: 4, lines: 2 });
+    let mut reader = LineReader::open(&path, &mut position, true).await.expect("readable");
     assert_eq!(texts(reader.next(9).await.expect("text")), ["c"]);
 }
 

@@ -49,7 +49,7 @@ impl Address {
 
     /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
-        let error = |said: &str| AddressError(said.to_owned());
+        let error = |message: &str| AddressError(message.to_owned());
         let rest = text.strip_prefix("kafka://").ok_or_else(|| error(FORM))?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn what_is_unsafe_or_unknown_is_refused() {
-        for (text, said) in [
+        for (text, message) in [
             ("kafka:///crm", "is not a broker"),
             ("kafka://a:x/crm", "is not a broker"),
             ("kafka://ada:secret@a/crm", "KAFKA_PASSWORD"),
@@ -162,7 +162,7 @@ mod tests {
             ("kafka://a/crm?group=x", "unknown option"),
         ] {
             let error = Address::parse(text).expect_err(text).to_string();
-            assert!(error.contains(said) && !error.contains("secret"), "{text}: {error}");
+            assert!(error.contains(message) && !error.contains("secret"), "{text}: {error}");
         }
     }
 }

@@ -18,14 +18,14 @@ use super::change_batches::Message;
 use crate::error::ConnectorError;
 use crate::tls::TlsMode;
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
-const REQUEST_PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a broker waits for new messages before it responds.
-const WAIT: Duration = Duration::from_millis(500);
+const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The most messages returned at once.
-const POLL: i32 = 2_000;
+const MAX_POLL_MESSAGES: i32 = 2_000;
 /// How long a compacted topic keeps deletions by default.
-const KEEPS_DELETIONS: Duration = Duration::from_secs(24 * 3600);
+const DEFAULT_DELETE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Offsets by topic and partition.
 pub(super) type Offsets = BTreeMap<(String, usize), i64>;
@@ -124,8 +124,8 @@ impl Broker {
         let kafka = Kafka::builder(&address.brokers)
             .client_id("quorate")
             .security(security(address))
-            .connect_timeout(CONNECT_PATIENCE)
-            .request_timeout(REQUEST_PATIENCE)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .request_timeout(REQUEST_TIMEOUT)
             .connect();
         let kafka = kafka.await.map_err(|error| trouble(&address.brokers, &error))?;
         Ok(Self { admin: kafka.admin(), kafka, address: address.brokers.clone() })
@@ -137,13 +137,13 @@ impl Broker {
 
     /// The names of all visible topics.
     pub(super) async fn names(&self) -> Result<Vec<String>, ConnectorError> {
-        let listed = self.admin.list_topics(ListTopicsOptions::default().timeout(REQUEST_PATIENCE));
+        let listed = self.admin.list_topics(ListTopicsOptions::default().timeout(REQUEST_TIMEOUT));
         listed.await.map_err(|error| self.trouble(&error))
     }
 
     /// The topics in `names` that exist.
     pub(super) async fn topics(&self, names: &[String]) -> Result<BTreeMap<String, Topic>, ConnectorError> {
-        let described = self.admin.describe_topics(names, DescribeTopicsOptions::default().timeout(REQUEST_PATIENCE));
+        let described = self.admin.describe_topics(names, DescribeTopicsOptions::default().timeout(REQUEST_TIMEOUT));
         let mut topics = BTreeMap::new();
         for (name, topic) in described.await.map_err(|error| self.trouble(&error))? {
             match topic {
@@ -172,7 +172,7 @@ impl Broker {
             (0..topic.partitions)
                 .filter_map(move |at| Some((TopicPartition::new(name.as_str(), i32::try_from(at).ok()?), spec)))
         });
-        let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_PATIENCE);
+        let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_TIMEOUT);
         let listed = self.admin.list_offsets(wanted, options).await.map_err(|error| self.trouble(&error))?;
         let offset =
             |(place, listed): (TopicPartition, Result<ListedOffset, KrafkaError>)| -> Result<_, ConnectorError> {
@@ -186,11 +186,13 @@ impl Broker {
     pub(super) async fn keeps_deletions(&self, names: impl Iterator<Item = &String>) -> Duration {
         let resources: Vec<ConfigResource> = names.map(ConfigResource::topic).collect();
         let wanted = ["cleanup.policy", "delete.retention.ms"].map(str::to_owned).to_vec();
-        let options = DescribeConfigsOptions::default().config_names(wanted).timeout(REQUEST_PATIENCE);
+        let options = DescribeConfigsOptions::default().config_names(wanted).timeout(REQUEST_TIMEOUT);
         // Without permission to ask, the default is assumed.
-        let Ok(described) = self.admin.describe_configs(resources, options).await else { return KEEPS_DELETIONS };
+        let Ok(described) = self.admin.describe_configs(resources, options).await else {
+            return DEFAULT_DELETE_RETENTION;
+        };
         let times = described.into_values().filter_map(|entries| {
-            let Ok(entries) = entries else { return Some(KEEPS_DELETIONS) };
+            let Ok(entries) = entries else { return Some(DEFAULT_DELETE_RETENTION) };
             let value = |name: &str| entries.iter().find(|entry| entry.name == name)?.value.clone();
             if value("cleanup.policy").is_some_and(|policy| !policy.contains("compact")) {
                 return None;
@@ -198,7 +200,7 @@ impl Broker {
             Some(
                 value("delete.retention.ms")
                     .and_then(|ms| ms.parse().ok())
-                    .map_or(KEEPS_DELETIONS, Duration::from_millis),
+                    .map_or(DEFAULT_DELETE_RETENTION, Duration::from_millis),
             )
         });
         times.min().unwrap_or(Duration::MAX)
@@ -212,10 +214,10 @@ impl Broker {
             .isolation_level(IsolationLevel::ReadCommitted)
             .auto_offset_reset(AutoOffsetReset::None)
             .enable_auto_commit(false)
-            .max_poll_records(POLL)
+            .max_poll_records(MAX_POLL_MESSAGES)
             // With a limit, paused partitions could keep others from being read.
             .max_buffered_records(0)
-            .fetch_max_wait(WAIT);
+            .fetch_max_wait(FETCH_WAIT);
         let consumer = consumer.build().await.map_err(|error| self.trouble(&error))?;
         let mut topics: HashMap<&str, Vec<i32>> = HashMap::new();
         let number = |partition: usize| i32::try_from(partition).unwrap_or(i32::MAX);
@@ -236,7 +238,7 @@ impl Broker {
 impl PartitionConsumer {
     /// The next messages; empty if none arrived for a while.
     pub(super) async fn next(&self) -> Result<Vec<Message>, ConnectorError> {
-        let read = self.consumer.poll(WAIT).await.map_err(|error| trouble(&self.address, &error))?;
+        let read = self.consumer.poll(FETCH_WAIT).await.map_err(|error| trouble(&self.address, &error))?;
         Ok(read.into_iter().map(message).collect())
     }
 
@@ -246,7 +248,7 @@ impl PartitionConsumer {
     }
 
     /// Pauses or resumes the messages of a partition.
-    pub(super) async fn hold_back(&self, topic: &str, partition: usize, is_held: bool) {
+    pub(super) async fn set_paused(&self, topic: &str, partition: usize, is_held: bool) {
         let Ok(partition) = i32::try_from(partition) else { return };
         if is_held {
             self.consumer.pause(topic, &[partition]).await;

@@ -11,7 +11,7 @@ use super::tables::Tables;
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
-use crate::row_relationships::{CALL_BYTES, CALL_ROWS};
+use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS};
 
 /// A message of a broker.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub(super) struct Batch {
     /// The number of messages read.
     pub(super) messages: usize,
     /// The position after them.
-    pub(super) place: TopicsPosition,
+    pub(super) position: TopicsPosition,
     /// Tables whose columns became known or changed.
     pub(super) bound: Vec<(String, Arc<BoundTable>)>,
 }
@@ -47,11 +47,11 @@ pub(super) struct Batch {
 pub(super) struct BatchBuilder {
     pub(super) tables: Tables,
     /// The position after all messages that were read.
-    pub(super) place: TopicsPosition,
+    pub(super) position: TopicsPosition,
     decoder: Decoder,
     batch: Batch,
     /// The number of rows that makes a batch full.
-    pub(super) most_rows: usize,
+    pub(super) max_rows: usize,
     /// Ignores deletions sent before this time: the cluster lacks these rows, and they are not sent again.
     pub(super) forgets_before: i64,
     /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
@@ -60,27 +60,27 @@ pub(super) struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    pub(super) fn new(tables: Tables, place: TopicsPosition) -> Self {
+    pub(super) fn new(tables: Tables, position: TopicsPosition) -> Self {
         let decoder = Decoder::default();
         let batch = Batch::default();
-        let most_rows = CALL_ROWS;
+        let max_rows = MAX_CALL_ROWS;
         let forgets_before = i64::MIN;
-        Self { tables, place, decoder, batch, most_rows, forgets_before, is_loading: false }
+        Self { tables, position, decoder, batch, max_rows, forgets_before, is_loading: false }
     }
 
     /// Whether the batch should be stored before more is read.
     pub(super) fn is_full(&self) -> bool {
         let Batch { changes, beside, .. } = &self.batch;
-        changes.len() + beside.len() >= self.most_rows || changes.bytes() >= CALL_BYTES
+        changes.len() + beside.len() >= self.max_rows || changes.bytes() >= MAX_CALL_BYTES
     }
 
     /// The changes since the last call.
     pub(super) fn take(&mut self) -> Batch {
         let mut batch = std::mem::take(&mut self.batch);
-        let Self { tables, place, .. } = self;
-        batch.beside.extend(tables.news(|| place.order.beside()));
+        let Self { tables, position, .. } = self;
+        batch.beside.extend(tables.unstored_columns(|| position.order.beside()));
         batch.bound = tables.bound();
-        batch.place = self.place.clone();
+        batch.position = self.position.clone();
         batch
     }
 
@@ -94,38 +94,38 @@ impl BatchBuilder {
                 Ok(event) => event,
                 Err(reason) => {
                     self.fail(message, &reason);
-                    self.place.pass(topic, *partition, offset + 1);
+                    self.position.pass(topic, *partition, offset + 1);
                     return Ok(());
                 }
             },
         };
-        let at = |said: String| format!("topic {topic}, partition {partition}, offset {offset}: {said}");
+        let at = |problem: String| format!("topic {topic}, partition {partition}, offset {offset}: {problem}");
         match event {
             Some(event) => self.event(message, event).map_err(at)?,
             None => self.tombstone(message).map_err(at)?,
         }
-        self.place.pass(topic, *partition, offset + 1);
+        self.position.pass(topic, *partition, offset + 1);
         Ok(())
     }
 
     /// Learns the columns of a table from a row that is gone.
     pub(super) fn learn(&mut self, message: &Message) -> Result<(), String> {
         let value = message.value.as_ref().and_then(|value| self.decoder.value(&message.topic, value).ok()?);
-        if let Some(DecodedMessage { said: RowEvent::Row(row), .. }) = value {
+        if let Some(DecodedMessage { row_event: RowEvent::Row(row), .. }) = value {
             self.tables.state(&message.topic, &row)?;
             self.key(message)?;
         }
         Ok(())
     }
 
-    fn event(&mut self, message: &Message, DecodedMessage { said, origin }: DecodedMessage) -> Result<(), String> {
+    fn event(&mut self, message: &Message, DecodedMessage { row_event, origin }: DecodedMessage) -> Result<(), String> {
         let topic = message.topic.as_str();
-        let state = match said {
+        let state = match row_event {
             RowEvent::Nothing => return Ok(()),
             RowEvent::Emptied => {
-                let version = self.place.order.version(topic, message.partition, origin.as_ref());
+                let version = self.position.order.version(topic, message.partition, origin.as_ref());
                 if let Some(position) = origin.and_then(|origin| origin.position) {
-                    self.place.emptied.insert(topic.to_owned(), position);
+                    self.position.emptied.insert(topic.to_owned(), position);
                 }
                 self.renew(topic, version);
                 return Ok(());
@@ -138,9 +138,9 @@ impl BatchBuilder {
         let is_void = origin.as_ref().is_some_and(|origin| self.is_void(topic, origin));
         let version = match origin.map(|origin| origin.snapshot) {
             Some(SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End) if self.is_loading => {
-                self.place.order.of_snapshot()
+                self.position.order.snapshot_version()
             }
-            _ => self.place.order.version(topic, message.partition, origin.as_ref()),
+            _ => self.position.order.version(topic, message.partition, origin.as_ref()),
         };
         if !is_void {
             self.add(message, key, Change { version, state });
@@ -156,7 +156,7 @@ impl BatchBuilder {
     fn tombstone(&mut self, message: &Message) -> Result<(), String> {
         let key = self.key(message)?;
         if !self.follows_deletion(message, false) {
-            let version = self.place.order.latest();
+            let version = self.position.order.latest();
             self.add(message, key, Change { version, state: State::Gone });
         }
         Ok(())
@@ -164,7 +164,7 @@ impl BatchBuilder {
 
     /// Whether the partition's last message was a deletion; notes whether this one `is_deletion`.
     fn follows_deletion(&mut self, Message { topic, partition, .. }: &Message, is_deletion: bool) -> bool {
-        let deleted = &mut self.place.deleted;
+        let deleted = &mut self.position.deleted;
         if is_deletion {
             return !deleted.entry(topic.clone()).or_default().insert(*partition);
         }
@@ -194,11 +194,14 @@ impl BatchBuilder {
 
     /// Whether a row's state is older than the last truncation of its table.
     fn is_void(&mut self, topic: &str, origin: &Origin) -> bool {
-        let emptied = &mut self.place.emptied;
+        let emptied = &mut self.position.emptied;
         match origin.snapshot {
             SnapshotMarker::Part => _ = emptied.remove(topic),
-            // The log may have been reset before this snapshot: then what lies behind it cannot be compared any more.
-            SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End if !self.place.order.reads(origin) => {
+            // The log may have been reset before this snapshot: then later positions cannot be compared with earlier
+            // ones any more.
+            SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End
+                if !self.position.order.reads(origin) =>
+            {
                 emptied.retain(|_, at| !origin.is_anew && Some(*at) <= origin.position);
             }
             SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End | SnapshotMarker::No => {}
@@ -213,7 +216,7 @@ impl BatchBuilder {
             return;
         }
         let read_at = origin.position.unwrap_or_default();
-        let snapshots = &mut self.place.snapshots;
+        let snapshots = &mut self.position.snapshots;
         // What remains of earlier ones was not finished.
         snapshots.retain(|_, (_, at)| *at == read_at);
         let (since, _) = *snapshots.entry(topic.to_owned()).or_insert((version.commit, read_at));
@@ -222,7 +225,7 @@ impl BatchBuilder {
         }
         self.renew(topic, RowVersion { commit: since, part: 0 });
         if origin.snapshot == SnapshotMarker::End {
-            let read = std::mem::take(&mut self.place.snapshots);
+            let read = std::mem::take(&mut self.position.snapshots);
             // Nothing is sent about empty tables.
             let is_empty = |topic: &String| origin.is_anew && !read.contains_key(topic);
             for topic in self.tables.topics().iter().filter(|topic| is_empty(topic)) {
@@ -245,7 +248,7 @@ impl BatchBuilder {
         let known = message.key.as_deref().and_then(|key| self.decoder.key(topic, key).ok());
         let key = known.map_or_else(|| RowKey::new([format!("{topic}/{partition}/{offset}").as_str()]), |(key, _)| key);
         let reason = format!("partition {partition}, offset {offset}: {reason}");
-        let RowVersion { commit, part } = self.place.order.latest();
+        let RowVersion { commit, part } = self.position.order.latest();
         let change = Some(row_change::Change::Fails(wire::RowFails { reason }));
         let failed =
             wire::RowChange { table, key: key.as_str().to_owned(), version: commit, part, change, content: Vec::new() };

@@ -12,9 +12,9 @@ use serde_json::Value as Json;
 use crate::row::{ColumnKind, ColumnValue};
 
 /// Debezium's placeholder for an unchanged value that the database omitted.
-const LEFT_OUT: &str = "__debezium_unavailable_value";
-/// The same as bytes.
-const LEFT_OUT_BYTES: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
+const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";
+/// The same placeholder in a column of bytes, in Base64.
+const UNAVAILABLE_VALUE_BASE64: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
 /// The most digits before or after a decimal point that a schema may add.
 const MAX_SCALE: u32 = 20_000;
 
@@ -116,7 +116,7 @@ impl ValueFormat {
                 Json::Number(number) if number.is_f64() => ColumnKind::Double,
                 Json::Number(_) => ColumnKind::Int,
                 // Placeholders and infinite times may occur in columns of several types.
-                Json::String(text) if [LEFT_OUT, "infinity", "-infinity"].contains(&text.as_str()) => {
+                Json::String(text) if [UNAVAILABLE_VALUE, "infinity", "-infinity"].contains(&text.as_str()) => {
                     ColumnKind::Unknown
                 }
                 Json::String(text) if is_moment(text) => ColumnKind::Timestamp,
@@ -147,7 +147,9 @@ impl ValueFormat {
                     .zip(digits)
                     .and_then(|(scale, digits)| decimal(digits, scale))
             }
-            (Self::Plain(ColumnKind::Timestamp), Json::String(text)) => Some(endless(text).unwrap_or(text).to_owned()),
+            (Self::Plain(ColumnKind::Timestamp), Json::String(text)) => {
+                Some(infinity_for(text).unwrap_or(text).to_owned())
+            }
             _ => None,
         };
         ColumnValue::Text(text.unwrap_or_else(|| match value {
@@ -159,9 +161,9 @@ impl ValueFormat {
 
 fn is_left_out(value: &Json) -> bool {
     match value {
-        Json::String(text) => text == LEFT_OUT || text == LEFT_OUT_BYTES,
+        Json::String(text) => text == UNAVAILABLE_VALUE || text == UNAVAILABLE_VALUE_BASE64,
         Json::Array(values) => matches!(values.as_slice(), [one @ Json::String(_)] if is_left_out(one)),
-        Json::Object(values) => values.len() == 1 && values.contains_key(LEFT_OUT),
+        Json::Object(values) => values.len() == 1 && values.contains_key(UNAVAILABLE_VALUE),
         Json::Null | Json::Bool(_) | Json::Number(_) => false,
     }
 }
@@ -169,7 +171,7 @@ fn is_left_out(value: &Json) -> bool {
 /// Whether `text` is a complete timestamp with a time zone. Other texts hardly ever have this form.
 fn is_moment(text: &str) -> bool {
     let looks_so = text.len() >= 20 && text.as_bytes()[10] == b'T';
-    looks_so && (endless(text).is_some() || text.parse::<Timestamp>().is_ok())
+    looks_so && (infinity_for(text).is_some() || text.parse::<Timestamp>().is_ok())
 }
 
 /// Whether `text` is a JSON object or array, as in columns of JSON.
@@ -178,7 +180,7 @@ fn is_json(text: &str) -> bool {
 }
 
 /// The infinity that a timestamp outside of the calendar stands for; Debezium writes its year with a sign.
-fn endless(text: &str) -> Option<&'static str> {
+fn infinity_for(text: &str) -> Option<&'static str> {
     let year = |rest: &str| rest.split('-').next().is_some_and(|year| year.len() > 4);
     match text.split_at_checked(1)? {
         ("+", rest) if year(rest) => Some("infinity"),
@@ -305,7 +307,12 @@ mod tests {
                 "{value}"
             );
         }
-        for left_out in [json!(LEFT_OUT), json!(LEFT_OUT_BYTES), json!([LEFT_OUT]), json!({ LEFT_OUT: LEFT_OUT })] {
+        for left_out in [
+            json!(UNAVAILABLE_VALUE),
+            json!(UNAVAILABLE_VALUE_BASE64),
+            json!([UNAVAILABLE_VALUE]),
+            json!({ UNAVAILABLE_VALUE: UNAVAILABLE_VALUE }),
+        ] {
             assert_eq!(ValueFormat::Unknown.read(&left_out), ColumnValue::Unchanged, "{left_out}");
         }
         assert_eq!(ValueFormat::Unknown.read(&Json::Null), ColumnValue::Null);

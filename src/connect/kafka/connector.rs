@@ -20,14 +20,14 @@ use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
-use crate::retry::{AttemptProgress, Connector, persist};
+use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::{SourceClaim, SourceLease};
 use crate::source_registration::{reason_text, register_again, relations};
 
 /// How often all topics are read again, to compare them with the cluster.
-const COMPARED_EVERY: Duration = Duration::from_secs(24 * 3600);
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How many existing topics an error lists.
-const SHOWN: usize = 20;
+const MAX_LISTED_TOPICS: usize = 20;
 
 /// What to follow, and how.
 #[derive(Debug, Clone)]
@@ -63,22 +63,22 @@ impl KafkaConnector {
     pub async fn follow<C: ConnectorApi>(
         self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
-        let again = self.reconcile.then(|| "--reconcile was given".to_owned());
-        persist(self, again, cluster, tell, stop).await
+        let reload_reason = self.reconcile.then(|| "--reconcile was given".to_owned());
+        follow_with_retries(self, reload_reason, cluster, listener, stop).await
     }
 }
 
 impl BrokerState {
-    async fn look(address: &Address, tables: &Tables) -> Result<Self, ConnectorError> {
+    async fn read(address: &Address, tables: &Tables) -> Result<Self, ConnectorError> {
         let names = tables.topics();
         let broker = Broker::connect(address).await?;
         let topics = broker.topics(&names).await?;
         if topics.is_empty() {
             let mut others = broker.names().await?;
-            others.truncate(SHOWN);
+            others.truncate(MAX_LISTED_TOPICS);
             return Err(ConnectorError::Setup(format!(
                 "there is no topic {}; is {:?} the topic.prefix of Debezium? Existing topics: {}",
                 names.join(", "),
@@ -92,15 +92,15 @@ impl BrokerState {
         Ok(Self { broker, topics, first, last, keeps_deletions })
     }
 
-    /// Why reading cannot continue at `place`, if it cannot.
-    fn lacks(&self, place: &TopicsPosition) -> Option<String> {
-        for (name, (id, _)) in &place.topics {
+    /// Why reading cannot continue at `position`, if it cannot.
+    fn reason_to_reload(&self, position: &TopicsPosition) -> Option<String> {
+        for (name, (id, _)) in &position.topics {
             if self.topics.get(name).is_none_or(|topic| topic.id != *id) {
                 return Some(format!("topic {name} was deleted or replaced"));
             }
         }
         for ((name, partition), first) in &self.first {
-            let next = place.next(name, *partition).unwrap_or_default();
+            let next = position.next(name, *partition).unwrap_or_default();
             if next < *first {
                 return Some(format!("topic {name} has deleted messages that were not read"));
             }
@@ -108,20 +108,23 @@ impl BrokerState {
                 return Some(format!("topic {name} ends before the last read position"));
             }
         }
-        self.forgets(place)
+        self.missed_deletions(position)
     }
 
-    /// Compaction removes a deletion after a while. A connector that reads later misses it.
-    fn forgets(&self, place: &TopicsPosition) -> Option<String> {
-        let age = Duration::from_millis(now().saturating_sub(place.time));
-        let said = || {
-            format!("the topics were not read since {}, and they keep deletions for a shorter time", time_text(place))
+    /// Why deletions after `position` may have been missed: compaction removes each of them after a while.
+    fn missed_deletions(&self, position: &TopicsPosition) -> Option<String> {
+        let age = Duration::from_millis(now().saturating_sub(position.time));
+        let message = || {
+            format!(
+                "the topics were not read since {}, and they keep deletions for a shorter time",
+                time_text(position)
+            )
         };
-        (age > self.keeps_deletions).then(said)
+        (age > self.keeps_deletions).then(message)
     }
 
     /// Checks that the topics have all rows.
-    fn judge(&self) -> Result<(), ConnectorError> {
+    fn validate(&self) -> Result<(), ConnectorError> {
         let Some(((name, partition), first)) = self.first.iter().find(|(_, first)| **first > 0) else { return Ok(()) };
         Err(ConnectorError::Setup(format!(
             "topic {name} has lost its beginning (partition {partition} starts at offset {first}), so rows may be \
@@ -136,15 +139,15 @@ impl BrokerState {
         Ok(first.values().all(|first| *first == 0))
     }
 
-    /// The offsets at which to continue from `place`.
-    fn next(&self, place: &TopicsPosition) -> Offsets {
-        self.first.keys().map(|at| (at.clone(), place.next(&at.0, at.1).unwrap_or_default())).collect()
+    /// The offsets at which to continue from `position`.
+    fn next(&self, position: &TopicsPosition) -> Offsets {
+        self.first.keys().map(|at| (at.clone(), position.next(&at.0, at.1).unwrap_or_default())).collect()
     }
 }
 
 /// Whether a comparison at this time, in milliseconds since 1970, is due again.
 fn is_old(compared_at: u64, now: u64) -> bool {
-    Duration::from_millis(now.saturating_sub(compared_at)) >= COMPARED_EVERY
+    Duration::from_millis(now.saturating_sub(compared_at)) >= COMPARISON_INTERVAL
 }
 
 impl Connector for KafkaConnector {
@@ -155,21 +158,21 @@ impl Connector for KafkaConnector {
     async fn attempt<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
-        again: Option<&str>,
+        reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         register_again(cluster, &self.mapping, &mut progress.is_registered).await?;
         let mut tables = Tables::new(&self.mapping, &self.address.prefix);
         let found = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            found = BrokerState::look(&self.address, &tables) => found?,
+            found = BrokerState::read(&self.address, &tables) => found?,
         };
         // The position has the identities of the topics.
         let lineage = format!("kafka {}", self.address.prefix);
         let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (hold, opened) =
+        let (lease, opened) =
             SourceLease::open(cluster, &self.claim, mapping, lineage, relations(&self.mapping)).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
@@ -178,61 +181,61 @@ impl Connector for KafkaConnector {
                 Some(opened.reasons().next().map_or("the previous read was not finished", reason_text).to_owned())
             }
             (None, _) => Some("the cluster has no position for it".to_owned()),
-            (Some(place), _) => again.map(str::to_owned).or_else(|| found.lacks(place)),
+            (Some(position), _) => reload_reason.map(str::to_owned).or_else(|| found.reason_to_reload(position)),
         };
-        let place = stored.unwrap_or_default();
+        let position = stored.unwrap_or_default();
         let topics = Topics::new(self.mapping.source(), tables.linked());
-        let mut sender = TopicIngester::new(hold, place.clone(), topics, tell, false);
+        let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         if reason.is_none() {
-            tables.learn(&columns(&sender).await?);
-            sender.source.bound.extend(tables.bound());
-            sender.learn().await?;
-            sender.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
+            tables.learn(&columns(&ingester).await?);
+            ingester.source.bound.extend(tables.bound());
+            ingester.learn().await?;
+            ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
         }
-        let mut feed = BatchBuilder::new(tables, place);
+        let mut builder = BatchBuilder::new(tables, position);
         if let Some(reason) = reason {
             if !self.is_full {
-                found.judge()?;
+                found.validate()?;
             }
-            tell(ConnectorEvent::Reading { reason });
+            listener(ConnectorEvent::Reading { reason });
             let BrokerState { broker, topics, first, .. } = &found;
-            if !super::initial_load::read(broker, topics, first, &mut feed, &mut sender, tell, stop).await? {
-                sender.hold.release().await;
+            if !super::initial_load::read(broker, topics, first, &mut builder, &mut ingester, listener, stop).await? {
+                ingester.lease.release().await;
                 return Ok(());
             }
             progress.has_all = true;
-            sender.sweeping = Some(SweepProgress::default());
-            let wire::SourceCounts { applied, parked, dead, retries, .. } = *sender.hold.counts();
-            // The rows that the topics do not have any more are added when they are removed.
-            sender.hold.findings = SourceFindings {
+            ingester.sweeping = Some(SweepProgress::default());
+            let wire::SourceCounts { applied, parked, dead, retries, .. } = *ingester.lease.counts();
+            // Rows that the topics no longer have are added to the findings when the sweep removes them.
+            ingester.lease.findings = SourceFindings {
                 compared_at: now(),
                 compared_rows: applied + parked + dead + retries,
                 ..SourceFindings::default()
             };
         }
         for (name, topic) in &found.topics {
-            feed.place.topics.entry(name.clone()).or_default().0.clone_from(&topic.id);
+            builder.position.topics.entry(name.clone()).or_default().0.clone_from(&topic.id);
         }
-        let place = feed.place.clone();
-        if place.to_bytes().len() > limits::SOURCE_POSITION_BYTES {
-            let said = "the topics have more partitions than one source can follow: divide the mapping into several";
-            return Err(ConnectorError::Setup(said.to_owned()));
+        let position = builder.position.clone();
+        if position.to_bytes().len() > limits::SOURCE_POSITION_BYTES {
+            let message = "the topics have more partitions than one source can follow: divide the mapping into several";
+            return Err(ConnectorError::Setup(message.to_owned()));
         }
-        sender.source.is_whole = true;
-        tell(ConnectorEvent::Following { from: time_text(&place) });
+        ingester.source.is_whole = true;
+        listener(ConnectorEvent::Following { from: time_text(&position) });
         progress.follows = true;
-        let next = found.next(&place);
+        let next = found.next(&position);
         let reader = PartitionMerge::new(&found.broker, &self.address.prefix, found.topics.clone(), &next).await?;
-        self.tail(&found, reader, feed, sender, stop).await
+        self.tail(&found, reader, builder, ingester, stop).await
     }
 }
 
 /// Reads the columns of the tables that the cluster has stored.
-async fn columns<C: ConnectorApi>(sender: &TopicIngester<'_, C>) -> Result<Vec<wire::SourceRow>, ConnectorError> {
+async fn columns<C: ConnectorApi>(ingester: &TopicIngester<'_, C>) -> Result<Vec<wire::SourceRow>, ConnectorError> {
     let mut request = wire::ReadSourceRowsRequest { table: COLUMNS.to_owned(), ..Default::default() };
     let mut rows = Vec::new();
     loop {
-        let page = sender.hold.rows(request.clone()).await?;
+        let page = ingester.lease.rows(request.clone()).await?;
         rows.extend(page.rows);
         if page.cursor.is_empty() {
             return Ok(rows);
@@ -247,32 +250,32 @@ impl KafkaConnector {
         &self,
         found: &BrokerState,
         mut reader: PartitionMerge<'_>,
-        mut feed: BatchBuilder,
-        mut sender: TopicIngester<'_, C>,
+        mut builder: BatchBuilder,
+        mut ingester: TopicIngester<'_, C>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let since = now();
         let mut had_news = false;
-        let mut compared_at = Some(sender.hold.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
+        let mut compared_at = Some(ingester.lease.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
         while !stop.is_cancelled() {
-            if self.once && sender.place.time >= since && sender.sweeping.is_none() {
+            if self.once && ingester.position.time >= since && ingester.sweeping.is_none() {
                 break;
             }
-            let batch = feed.take();
+            let batch = builder.take();
             // A client that waits for a point in time should not have to wait for the next heartbeat.
             let is_awaited = self.once || std::mem::replace(&mut had_news, batch.messages > 0);
-            sender.source.behind = reader.behind();
+            ingester.source.behind = reader.behind();
             let is_read = CancellationToken::new();
             let storing = async {
-                sender.work(batch, is_awaited).await?;
+                ingester.work(batch, is_awaited).await?;
                 // Sends heartbeats during long reads, so that no other connector takes over.
-                while is_read.run_until_cancelled(tokio::time::sleep(sender.hold.heartbeat())).await.is_some() {
-                    sender.beat().await?;
+                while is_read.run_until_cancelled(tokio::time::sleep(ingester.lease.heartbeat())).await.is_some() {
+                    ingester.send_heartbeat().await?;
                 }
                 Ok::<_, ConnectorError>(())
             };
             let reading = async {
-                let read = reader.fill(&mut feed).await;
+                let read = reader.fill(&mut builder).await;
                 is_read.cancel();
                 read
             };
@@ -280,27 +283,27 @@ impl KafkaConnector {
             stored?;
             read?;
             // The messages are stored as complete up to that time, so there must not be another topic or partition.
-            self.look(found, &reader, &feed).await?;
-            if self.compares && !self.once && sender.sweeping.is_none() && is_old(compared_at, now()) {
+            self.validate_topics(found, &reader, &builder).await?;
+            if self.compares && !self.once && ingester.sweeping.is_none() && is_old(compared_at, now()) {
                 if found.has_all_rows().await? {
-                    let said = "all topics are read again, to compare them with the cluster once a day";
-                    return Err(ConnectorError::Altered(said.to_owned()));
+                    let message = "all topics are read again, to compare them with the cluster once a day";
+                    return Err(ConnectorError::Altered(message.to_owned()));
                 }
                 compared_at = now();
             }
         }
-        sender.hold.release().await;
+        ingester.lease.release().await;
         Ok(())
     }
 
     /// Checks that no topic or partition was added or replaced.
-    async fn look(
+    async fn validate_topics(
         &self,
         found: &BrokerState,
         reader: &PartitionMerge<'_>,
-        feed: &BatchBuilder,
+        builder: &BatchBuilder,
     ) -> Result<(), ConnectorError> {
-        let topics = found.broker.topics(&feed.tables.topics()).await?;
+        let topics = found.broker.topics(&builder.tables.topics()).await?;
         for (name, known) in reader.topics() {
             if topics.get(name).is_none_or(|topic| topic.id != known.id) {
                 return Err(ConnectorError::Altered(format!("topic {name} was deleted or replaced")));
@@ -310,7 +313,7 @@ impl KafkaConnector {
             let news = if reader.topics().contains_key(name) { "has more partitions" } else { "was created" };
             return Err(ConnectorError::Later(format!("topic {name} {news}")));
         }
-        found.forgets(&feed.place).map_or(Ok(()), |said| Err(ConnectorError::Altered(said)))
+        found.missed_deletions(&builder.position).map_or(Ok(()), |message| Err(ConnectorError::Altered(message)))
     }
 }
 

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::message::Origin;
 
-/// The most snapshots that are remembered. An incremental one reads a part of a table; Debezium repeats a minute.
-const HORIZONS: usize = 16;
+/// The most snapshots that are remembered. An incremental snapshot reads only a part of a table, and Debezium repeats
+/// about a minute of changes.
+const MAX_HORIZONS: usize = 16;
 
 /// The changes that came before each of the last snapshots. Times are in milliseconds since 1970, and 0 if unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ impl Horizons {
     }
 
     /// The generation of a change from before the last snapshot; `None` if it follows that snapshot.
-    pub(super) fn earlier(&self, commit: Option<u64>, origin: &Origin) -> Option<u64> {
+    pub(super) fn earlier_generation(&self, commit: Option<u64>, origin: &Origin) -> Option<u64> {
         let precedes = |(generation, last): &&(u64, u64)| {
             let time = self.horizon_times.iter().find(|(of, _)| of == generation);
             let is_later = time.map(|(_, time)| milliseconds(origin.time) > *time);
@@ -85,7 +86,7 @@ impl Horizons {
     }
 
     fn push(&mut self, generation: u64, last: u64) {
-        if self.horizons.len() >= HORIZONS {
+        if self.horizons.len() >= MAX_HORIZONS {
             let (oldest, _) = self.horizons.remove(0);
             self.horizon_times.retain(|(of, _)| *of > oldest);
         }

@@ -15,7 +15,7 @@ use crate::events::ConnectorEvent;
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
-use crate::row_relationships::{CALL_ROWS, stored};
+use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
 
 /// The only writer of a topic's changes.
@@ -43,9 +43,9 @@ impl Topics {
 }
 
 /// The time of a position as text.
-pub(super) fn time_text(place: &TopicsPosition) -> String {
-    let time = i64::try_from(place.time).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
-    time.filter(|_| place.time > 0).map(|time| time.to_string()).unwrap_or_default()
+pub(super) fn time_text(position: &TopicsPosition) -> String {
+    let time = i64::try_from(position.time).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
+    time.filter(|_| position.time > 0).map(|time| time.to_string()).unwrap_or_default()
 }
 
 impl Source for Topics {
@@ -57,23 +57,28 @@ impl Source for Topics {
         &self.name
     }
 
-    fn mark(&self, place: &TopicsPosition) -> PositionUpdate {
+    fn mark(&self, position: &TopicsPosition) -> PositionUpdate {
         let committed_at = self.committed.map(|time| prost_types::Timestamp {
             seconds: time.div_euclid(1_000),
             nanos: i32::try_from(time.rem_euclid(1_000) * 1_000_000).expect("below a thousand million"),
         });
         let progress = wire::SourceProgress {
-            position: time_text(place),
+            position: time_text(position),
             committed_at,
             behind: self.behind,
             trouble: String::new(),
         };
-        let complete_to = if self.is_whole { place.time } else { 0 };
-        PositionUpdate { position: place.to_bytes(), complete_to, settled_below: place.order.settled_below(), progress }
+        let complete_to = if self.is_whole { position.time } else { 0 };
+        PositionUpdate {
+            position: position.to_bytes(),
+            complete_to,
+            settled_below: position.order.settled_below(),
+            progress,
+        }
     }
 
-    fn swept_at(&self, place: &TopicsPosition) -> u64 {
-        place.since.saturating_sub(1)
+    fn swept_at(&self, position: &TopicsPosition) -> u64 {
+        position.since.saturating_sub(1)
     }
 
     fn linked(&self) -> Vec<TableName> {
@@ -90,8 +95,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     pub(super) async fn work(&mut self, batch: Batch, is_awaited: bool) -> Result<(), ConnectorError> {
         if batch.messages > 0 || !batch.beside.is_empty() {
             self.batch(batch, false).await?;
-        } else if (is_awaited && batch.place.time > self.place.time) || self.hold.silence() > self.hold.heartbeat() {
-            self.store(Vec::new(), batch.place).await?;
+        } else if (is_awaited && batch.position.time > self.position.time)
+            || self.lease.silence() > self.lease.heartbeat()
+        {
+            self.store(Vec::new(), batch.position).await?;
         }
         if self.has_retries() {
             self.retry().await?;
@@ -99,20 +106,20 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
             self.sweep().await?;
         }
-        self.tell_of_unapplied();
+        self.report_unapplied();
         Ok(())
     }
 
     /// Stores a batch with the position after it, or as a part of all rows.
     pub(super) async fn batch(&mut self, batch: Batch, is_part: bool) -> Result<(), ConnectorError> {
-        let Batch { changes, beside, renewed, committed, place, bound, .. } = batch;
+        let Batch { changes, beside, renewed, committed, position, bound, .. } = batch;
         let rows = changes.len();
         self.source.bound.extend(bound);
         self.source.committed = committed.or(self.source.committed);
         // Partly stored batches are read again after a crash, and their versions must not be used twice.
-        self.place.order.clone_from(&place.order);
-        for rows in beside.chunks(CALL_ROWS) {
-            self.store(rows.to_vec(), self.place.clone().next_step()).await?;
+        self.position.order.clone_from(&position.order);
+        for rows in beside.chunks(MAX_CALL_ROWS) {
+            self.store(rows.to_vec(), self.position.clone().next_step()).await?;
         }
         let mut changes = changes.into_ordered();
         self.complete(&mut changes).await?;
@@ -120,24 +127,24 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             // Rows that a snapshot did not have are removed after all rows were read.
             self.changes(changes, Position::next_step).await?;
         } else if renewed.is_empty() {
-            self.changes(changes, |_| place.clone()).await?;
+            self.changes(changes, |_| position.clone()).await?;
         } else {
             self.changes(changes, Position::next_step).await?;
             for (table, version) in &renewed {
                 self.empty(table, *version).await?;
             }
-            self.store(Vec::new(), place).await?;
+            self.store(Vec::new(), position).await?;
         }
         if rows > 0 && !is_part {
-            (self.tell)(ConnectorEvent::Stored { position: time_text(&self.place), rows, behind: 0 });
+            (self.listener)(ConnectorEvent::Stored { position: time_text(&self.position), rows, behind: 0 });
         }
         Ok(())
     }
 
     /// Sends a heartbeat to the cluster if one is due.
-    pub(super) async fn beat(&mut self) -> Result<(), ConnectorError> {
-        if self.hold.silence() > self.hold.heartbeat() {
-            self.store(Vec::new(), self.place.clone()).await?;
+    pub(super) async fn send_heartbeat(&mut self) -> Result<(), ConnectorError> {
+        if self.lease.silence() > self.lease.heartbeat() {
+            self.store(Vec::new(), self.position.clone()).await?;
         }
         Ok(())
     }

@@ -15,10 +15,10 @@ use super::partition_merge::now;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
-use crate::row_relationships::{CALL_ROWS, USUAL_ROWS};
+use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
 
 /// Deletions older than this are not stored. After a crash, Debezium repeats only minutes.
-const REPEATS_MS: i64 = 24 * 3600 * 1000;
+const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
 
 /// The messages between two offsets of each partition.
 pub(super) struct OffsetRange {
@@ -30,8 +30,11 @@ pub(super) struct OffsetRange {
 impl OffsetRange {
     pub(super) async fn new(broker: &Broker, from: &Offsets, to: &Offsets) -> Result<Self, ConnectorError> {
         let log = broker.log(from).await?;
-        let end = |place: &(String, usize)| to.get(place).copied().unwrap_or_default();
-        Ok(Self { log, parts: from.iter().map(|(place, from)| (place.clone(), (*from, end(place)))).collect() })
+        let end = |partition: &(String, usize)| to.get(partition).copied().unwrap_or_default();
+        Ok(Self {
+            log,
+            parts: from.iter().map(|(partition, from)| (partition.clone(), (*from, end(partition)))).collect(),
+        })
     }
 
     /// The next messages; `None` at the end.
@@ -76,7 +79,7 @@ impl NewestMessages {
     fn note(&mut self, message: &Message) {
         let Message { partition, offset, time, .. } = message;
         let Some(key) = &message.key else {
-            if let Some(DecodedMessage { said: RowEvent::Emptied, origin }) = event(message) {
+            if let Some(DecodedMessage { row_event: RowEvent::Emptied, origin }) = event(message) {
                 self.emptied = self.emptied.max(Some((*time, origin.and_then(|origin| origin.position))));
             }
             return;
@@ -88,10 +91,10 @@ impl NewestMessages {
         }
     }
 
-    /// Whether it is the newest message of its row.
+    /// Whether `message` is the newest message of its row.
     fn has(&self, message: &Message) -> bool {
         let Some(key) = &message.key else {
-            return !matches!(event(message), Some(DecodedMessage { said: RowEvent::Emptied, .. }));
+            return !matches!(event(message), Some(DecodedMessage { row_event: RowEvent::Emptied, .. }));
         };
         let newest = self.rows.get(&digest(key)).map(|(_, partition, offset)| (*partition, *offset));
         newest == Some((message.partition, message.offset))
@@ -122,19 +125,19 @@ pub(super) async fn read<C: ConnectorApi>(
     broker: &Broker,
     topics: &BTreeMap<String, Topic>,
     first: &Offsets,
-    feed: &mut BatchBuilder,
-    sender: &mut TopicIngester<'_, C>,
-    tell: EventListener<'_>,
+    builder: &mut BatchBuilder,
+    ingester: &mut TopicIngester<'_, C>,
+    listener: EventListener<'_>,
     stop: &CancellationToken,
 ) -> Result<bool, ConnectorError> {
     let time = now();
-    sender.place = sender.place.anew();
-    sender.hold.begin_reconcile(sender.place.to_bytes()).await?;
-    feed.place = sender.place.clone();
-    feed.tables.forget();
-    feed.most_rows = USUAL_ROWS;
-    feed.is_loading = true;
-    feed.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPEATS_MS;
+    ingester.position = ingester.position.for_reload();
+    ingester.lease.begin_reconcile(ingester.position.to_bytes()).await?;
+    builder.position = ingester.position.clone();
+    builder.tables.forget();
+    builder.max_rows = PREFERRED_CALL_ROWS;
+    builder.is_loading = true;
+    builder.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPLAY_WINDOW_MS;
     let ends = broker.offsets(topics, PartitionEnd::Last).await?;
     let mut all: BTreeMap<&String, NewestMessages> =
         topics.keys().map(|topic| (topic, NewestMessages::default())).collect();
@@ -148,11 +151,11 @@ pub(super) async fn read<C: ConnectorApi>(
             all.get_mut(&message.topic).into_iter().for_each(|newest| newest.note(message));
             snapshots.note(message);
         }
-        sender.beat().await?;
+        ingester.send_heartbeat().await?;
     }
-    let mut place = BTreeMap::new();
+    let mut topic_offsets = BTreeMap::new();
     let mut emptied = BTreeMap::new();
-    for name in feed.tables.topics() {
+    for name in builder.tables.topics() {
         let Some(topic) = topics.get(&name) else { continue };
         let mut newest = all.remove(&name).unwrap_or_default();
         newest.read = snapshots.since(&name);
@@ -162,45 +165,45 @@ pub(super) async fn read<C: ConnectorApi>(
         while let Some(messages) = span.next().await? {
             for message in messages.iter().filter(|message| newest.has(message)) {
                 let is_void = newest.is_void(message);
-                if is_void { feed.learn(message) } else { feed.read(message) }.map_err(ConnectorError::Setup)?;
-                if feed.is_full() {
-                    rows += part(feed, sender).await?;
-                    tell(ConnectorEvent::Read { table: name.clone(), rows });
+                if is_void { builder.learn(message) } else { builder.read(message) }.map_err(ConnectorError::Setup)?;
+                if builder.is_full() {
+                    rows += part(builder, ingester).await?;
+                    listener(ConnectorEvent::Read { table: name.clone(), rows });
                 }
             }
             if stop.is_cancelled() {
                 return Ok(false);
             }
-            sender.beat().await?;
+            ingester.send_heartbeat().await?;
         }
-        rows += part(feed, sender).await?;
-        tell(ConnectorEvent::Read { table: name.clone(), rows });
+        rows += part(builder, ingester).await?;
+        listener(ConnectorEvent::Read { table: name.clone(), rows });
         if let Some((_, Some(position))) = newest.emptied.filter(|(time, _)| *time > newest.read) {
             emptied.insert(name.clone(), position);
         }
         let next = |at| ends.get(&(name.clone(), at)).copied().unwrap_or_default();
         let next = (0..topic.partitions).map(next).collect();
-        place.insert(name, (topic.id.clone(), next));
+        topic_offsets.insert(name, (topic.id.clone(), next));
     }
-    feed.place.topics = place;
-    feed.place.time = time;
-    feed.place.emptied = emptied;
-    feed.place.resume(snapshots.unfinished());
-    feed.most_rows = CALL_ROWS;
-    feed.forgets_before = i64::MIN;
-    feed.is_loading = false;
-    sender.batch(feed.take(), false).await?;
+    builder.position.topics = topic_offsets;
+    builder.position.time = time;
+    builder.position.emptied = emptied;
+    builder.position.resume(snapshots.unfinished());
+    builder.max_rows = MAX_CALL_ROWS;
+    builder.forgets_before = i64::MIN;
+    builder.is_loading = false;
+    ingester.batch(builder.take(), false).await?;
     Ok(true)
 }
 
 async fn part<C: ConnectorApi>(
-    feed: &mut BatchBuilder,
-    sender: &mut TopicIngester<'_, C>,
+    builder: &mut BatchBuilder,
+    ingester: &mut TopicIngester<'_, C>,
 ) -> Result<u64, ConnectorError> {
-    let batch = feed.take();
+    let batch = builder.take();
     let rows = batch.changes.len() as u64;
     if rows > 0 || !batch.beside.is_empty() {
-        sender.batch(batch, true).await?;
+        ingester.batch(batch, true).await?;
     }
     Ok(rows)
 }
@@ -209,9 +212,9 @@ async fn part<C: ConnectorApi>(
 // row is gone if its last message is older than the last snapshot of its table.
 
 /// How the rows of a snapshot are marked: `first` and `last` begin longer markers.
-const MARKERS: [&str; 3] = [r#""snapshot":"true""#, r#""snapshot":"first"#, r#""snapshot":"last"#];
-/// Debezium needs longer to restart, so rows that follow each other sooner are of one snapshot.
-const PAUSE_MS: i64 = 1_000;
+const SNAPSHOT_MARKERS: [&str; 3] = [r#""snapshot":"true""#, r#""snapshot":"first"#, r#""snapshot":"last"#];
+/// Rows that are closer together than this belong to one snapshot, since a restart of Debezium takes longer.
+const MAX_SNAPSHOT_GAP_MS: i64 = 1_000;
 
 /// All snapshots, by their position in the database's log.
 #[derive(Debug, Default)]
@@ -235,13 +238,13 @@ impl DebeziumSnapshots {
     /// Notes a message if it is a row of a snapshot.
     pub(super) fn note(&mut self, message: &Message) {
         let text = message.value.as_ref().and_then(|value| std::str::from_utf8(value).ok()).unwrap_or_default();
-        let Some(marker) = MARKERS.iter().position(|marker| text.contains(marker)) else { return };
+        let Some(marker) = SNAPSHOT_MARKERS.iter().position(|marker| text.contains(marker)) else { return };
         if !self.runs.contains_key(&message.topic) {
             self.runs.insert(message.topic.clone(), BTreeMap::new());
         }
         let run = self.runs.get_mut(&message.topic).expect("it is there");
         let before = run.insert(message.partition, (message.offset + 1, message.time));
-        let goes_on = |(next, time)| next == message.offset && message.time - time < PAUSE_MS;
+        let goes_on = |(next, time)| next == message.offset && message.time - time < MAX_SNAPSHOT_GAP_MS;
         if marker > 0 || !before.is_some_and(goes_on) {
             self.decode(message);
         }

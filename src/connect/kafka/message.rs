@@ -30,7 +30,7 @@ pub(super) struct Field {
 /// A message.
 #[derive(Debug)]
 pub(super) struct DecodedMessage {
-    pub(super) said: RowEvent,
+    pub(super) row_event: RowEvent,
     /// The position in the database, if it is known.
     pub(super) origin: Option<Origin>,
 }
@@ -134,7 +134,7 @@ fn object(text: &str) -> Result<Map<String, Json>, String> {
 impl Decoder {
     /// The key of a row, and the names of its columns.
     pub(super) fn key(&mut self, topic: &str, key: &[u8]) -> Result<(RowKey, Vec<String>), String> {
-        let Some((schema, text)) = open(key).map_err(|said| format!("the key {said}"))? else {
+        let Some((schema, text)) = open(key).map_err(|message| format!("the key {message}"))? else {
             return Err("the key is null".to_owned());
         };
         let Ok(values) = object(text) else {
@@ -156,7 +156,9 @@ impl Decoder {
 
     /// Decodes the value of a message; `None` if it is null.
     pub(super) fn value(&mut self, topic: &str, value: &[u8]) -> Result<Option<DecodedMessage>, String> {
-        let Some((schema, text)) = open(value).map_err(|said| format!("the value {said}"))? else { return Ok(None) };
+        let Some((schema, text)) = open(value).map_err(|message| format!("the value {message}"))? else {
+            return Ok(None);
+        };
         let raw: Raw<'_> = serde_json::from_str(text).map_err(|_| format!("the value {NOT_JSON}"))?;
         let (Some(op), Some(source)) =
             (raw.get("op"), raw.get("source").filter(|source| source.get().starts_with('{')))
@@ -168,12 +170,12 @@ impl Decoder {
         let processed = raw.get("ts_ms").and_then(|time| time.get().parse().ok());
         let mut origin = origin(&object(source.get())?, change, processed);
         // Restarted from a position within a blocking snapshot, Debezium marks all later changes as rows of a snapshot.
-        // Those of MySQL can be sent as insertions, but are of no transaction.
+        // The rows of a MySQL snapshot can be sent as insertions, but belong to no transaction.
         let is_binlog = matches!(origin.commits, CommitOrder::Binlog { .. });
         if !(op.get() == "\"r\"" || (op.get() == "\"c\"" && is_binlog && change.is_none())) {
             origin.snapshot = SnapshotMarker::No;
         }
-        let said = match op.get() {
+        let row_event = match op.get() {
             "\"c\"" | "\"u\"" | "\"r\"" => {
                 let after = raw.get("after").map_or("null", |after| after.get());
                 let after = object(after).map_err(|_| "the event has no row".to_owned())?;
@@ -183,7 +185,7 @@ impl Decoder {
             "\"t\"" => RowEvent::Emptied,
             _ => RowEvent::Nothing,
         };
-        Ok(Some(DecodedMessage { said, origin: Some(origin) }))
+        Ok(Some(DecodedMessage { row_event, origin: Some(origin) }))
     }
 
     /// Decodes a row without an envelope. If Debezium is configured to rewrite deletions, a field marks them.
@@ -199,8 +201,8 @@ impl Decoder {
             _ => false,
         };
         let row = self.row(topic, schema, None, values)?;
-        let said = if is_gone { RowEvent::Gone } else { RowEvent::Row(Row { is_loose: schema.is_none(), ..row }) };
-        Ok(DecodedMessage { said, origin: None })
+        let row_event = if is_gone { RowEvent::Gone } else { RowEvent::Row(Row { is_loose: schema.is_none(), ..row }) };
+        Ok(DecodedMessage { row_event, origin: None })
     }
 
     /// The row of `values`. Its schema is the field `inner` of the message's schema, or that schema itself.

@@ -10,7 +10,7 @@ use super::transactions::Transactions;
 use crate::error::ConnectorError;
 
 /// The most messages that wait for those of other partitions.
-const WAITING: usize = 20_000;
+const MAX_WAITING_MESSAGES: usize = 20_000;
 
 /// Several partitions, read as one sequence.
 pub(super) struct PartitionMerge<'b> {
@@ -65,10 +65,10 @@ impl<'b> PartitionMerge<'b> {
         let transactions = (!counted.is_empty()).then(|| Transactions::new(prefix, names));
         // Earlier counts belong to transactions that are already complete.
         let mut all = broker.offsets(&counted, PartitionEnd::Last).await?;
-        all.extend(offsets.iter().map(|(place, offset)| (place.clone(), *offset)));
+        all.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), *offset)));
         let log = broker.log(&all).await?;
-        let part = |(place, offset): (&(String, usize), &i64)| {
-            (place.clone(), Part { position: *offset, end: *offset, ..Part::default() })
+        let part = |(partition, offset): (&(String, usize), &i64)| {
+            (partition.clone(), Part { position: *offset, end: *offset, ..Part::default() })
         };
         let parts = offsets.iter().map(part).collect();
         Ok(Self { broker, topics, log, parts, time: 0, has_more: false, transactions })
@@ -85,31 +85,31 @@ impl<'b> PartitionMerge<'b> {
         self.parts.values().map(left).sum()
     }
 
-    /// Passes the available messages to `feed` until it is full. Waits a while if there are none.
-    pub(super) async fn fill(&mut self, feed: &mut BatchBuilder) -> Result<(), ConnectorError> {
+    /// Passes the available messages to `builder` until it is full. Waits a while if there are none.
+    pub(super) async fn fill(&mut self, builder: &mut BatchBuilder) -> Result<(), ConnectorError> {
         if !self.has_more {
             if self.time > 0 {
                 self.poll().await?;
             }
-            self.look().await?;
+            self.read_end_offsets().await?;
         }
-        while !feed.is_full() {
+        while !builder.is_full() {
             match self.next() {
                 Next::Message(topic, partition) => {
                     let part = self.parts.get_mut(&(topic, partition));
                     let message = part.and_then(|part| part.waiting.pop_front());
                     let (message, _) = message.expect("the next message was found there");
-                    feed.read(&message).map_err(ConnectorError::Setup)?;
+                    builder.read(&message).map_err(ConnectorError::Setup)?;
                 }
                 Next::Unknown => {
-                    self.hold_back().await;
+                    self.pause_leading_partitions().await;
                     self.poll().await?;
                 }
                 Next::Nothing => {
                     self.has_more = false;
                     // Entries that consumers never receive may follow the last message.
-                    self.parts.iter().for_each(|((topic, at), part)| feed.place.pass(topic, *at, part.position));
-                    feed.place.time = feed.place.time.max(self.time);
+                    self.parts.iter().for_each(|((topic, at), part)| builder.position.pass(topic, *at, part.position));
+                    builder.position.time = builder.position.time.max(self.time);
                     break;
                 }
             }
@@ -118,12 +118,15 @@ impl<'b> PartitionMerge<'b> {
     }
 
     /// Reads the current ends of the partitions.
-    async fn look(&mut self) -> Result<(), ConnectorError> {
+    async fn read_end_offsets(&mut self) -> Result<(), ConnectorError> {
         self.time = now();
-        for (place, end) in self.broker.offsets(&self.topics, PartitionEnd::Last).await? {
-            let Some(part) = self.parts.get_mut(&place) else { continue };
+        for (partition, end) in self.broker.offsets(&self.topics, PartitionEnd::Last).await? {
+            let Some(part) = self.parts.get_mut(&partition) else { continue };
             if end < part.position {
-                return Err(ConnectorError::Altered(format!("topic {} ends before the last read position", place.0)));
+                return Err(ConnectorError::Altered(format!(
+                    "topic {} ends before the last read position",
+                    partition.0
+                )));
             }
             part.end = end;
         }
@@ -150,12 +153,12 @@ impl<'b> PartitionMerge<'b> {
     }
 
     /// Pauses the partitions that are ahead of others.
-    async fn hold_back(&mut self) {
-        let room = (WAITING / self.parts.len().max(1)).max(1);
+    async fn pause_leading_partitions(&mut self) {
+        let max_waiting = (MAX_WAITING_MESSAGES / self.parts.len().max(1)).max(1);
         for ((topic, at), part) in &mut self.parts {
-            let is_held = part.waiting.len() > room;
+            let is_held = part.waiting.len() > max_waiting;
             if is_held != part.is_held {
-                self.log.hold_back(topic, *at, is_held).await;
+                self.log.set_paused(topic, *at, is_held).await;
                 part.is_held = is_held;
             }
         }

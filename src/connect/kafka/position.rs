@@ -56,7 +56,7 @@ impl TopicsPosition {
     }
 
     /// The position for reading all rows again: newer than everything before.
-    pub(super) fn anew(&self) -> Self {
+    pub(super) fn for_reload(&self) -> Self {
         let mut order = self.order.clone();
         let since = order.next().commit;
         Self { order, since, step: self.step + 1, ..Self::default() }
@@ -85,16 +85,16 @@ mod tests {
 
     #[test]
     fn places_read_back_as_written() {
-        let mut place = TopicsPosition::default();
-        place.pass("crm.public.folders", 2, 17);
-        place.pass("crm.public.folders", 2, 16);
-        assert_eq!(place.topics["crm.public.folders"].1, [0, 0, 17]);
-        assert_eq!((place.next("crm.public.folders", 1), place.next("crm.public.folders", 3)), (Some(0), None));
-        place.order.next();
-        let place = place.next_step();
-        assert_eq!(TopicsPosition::read(&place.to_bytes()), Some(place.clone()));
+        let mut position = TopicsPosition::default();
+        position.pass("crm.public.folders", 2, 17);
+        position.pass("crm.public.folders", 2, 16);
+        assert_eq!(position.topics["crm.public.folders"].1, [0, 0, 17]);
+        assert_eq!((position.next("crm.public.folders", 1), position.next("crm.public.folders", 3)), (Some(0), None));
+        position.order.next();
+        let position = position.next_step();
+        assert_eq!(TopicsPosition::read(&position.to_bytes()), Some(position.clone()));
         assert_eq!(
-            String::from_utf8_lossy(&place.to_bytes()),
+            String::from_utf8_lossy(&position.to_bytes()),
             r#"{"topics":{"crm.public.folders":["",[0,0,17]]},"time":0,"step":1,"order":{"generation":1,"server":0,"newest":0,"beside":0},"since":0}"#
         );
         assert_eq!(TopicsPosition::read(br#"{"lsn":"1/AB","step":3,"snapshot":"0/7"}"#), None);

@@ -18,7 +18,7 @@ use crate::preview::{Preview, TablePreview};
 use crate::row::{ColumnValue, RowKey};
 
 /// How many messages of each topic are shown.
-const ROWS: i64 = 10;
+const SAMPLE_ROWS: i64 = 10;
 
 /// Reads the last messages of each mapped table.
 pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Preview, ConnectorError> {
@@ -28,7 +28,7 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
     let topics = broker.topics(&names).await?;
     let mut notes = Vec::new();
     let mut shown = Vec::new();
-    let mut feed = BatchBuilder::new(tables, TopicsPosition::default());
+    let mut builder = BatchBuilder::new(tables, TopicsPosition::default());
     for name in names {
         let Some(topic) = topics.get(&name) else {
             notes.push(format!("there is no topic {name}; Debezium creates it with the first row"));
@@ -40,18 +40,18 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
         if first.values().any(|first| *first > 0) {
             notes.push(format!("topic {name} has lost its beginning; with retention.ms=-1, it keeps all rows"));
         }
-        let from: Offsets = last.iter().map(|(at, last)| (at.clone(), first[at].max(last - ROWS))).collect();
+        let from: Offsets = last.iter().map(|(at, last)| (at.clone(), first[at].max(last - SAMPLE_ROWS))).collect();
         let mut span = OffsetRange::new(&broker, &from, &last).await?;
         let mut messages = Vec::new();
         while let Some(more) = span.next().await? {
             messages.extend(more);
         }
         messages.sort_by_key(|message| message.time);
-        let older = messages.len().saturating_sub(usize::try_from(ROWS).unwrap_or_default());
+        let older = messages.len().saturating_sub(usize::try_from(SAMPLE_ROWS).unwrap_or_default());
         for message in messages.drain(older..) {
-            feed.read(&message).map_err(ConnectorError::Setup)?;
+            builder.read(&message).map_err(ConnectorError::Setup)?;
         }
-        let batch = feed.take();
+        let batch = builder.take();
         let mut rows = Vec::new();
         for (_, key, change) in batch.changes.into_ordered() {
             let given = match change.state {
@@ -70,10 +70,10 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
             let Some(row_change::Change::Fails(failed)) = row.change else { continue };
             rows.push((RowKey::stored(&row.key), Err(RowError(failed.reason))));
         }
-        let Some(table) = feed.tables.name(&name).cloned() else { continue };
+        let Some(table) = builder.tables.name(&name).cloned() else { continue };
         shown.push(TablePreview { table, rows });
     }
-    if !feed.tables.linked().is_empty() {
+    if !builder.tables.linked().is_empty() {
         notes.push("looked-up values are shown as the keys of their rows".to_owned());
     }
     Ok(Preview { notes, tables: shown })

@@ -140,7 +140,7 @@ impl Tables {
     }
 
     /// The columns that the cluster has not stored yet, as changes to store.
-    pub(super) fn news(&mut self, mut version: impl FnMut() -> RowVersion) -> Vec<wire::RowChange> {
+    pub(super) fn unstored_columns(&mut self, mut version: impl FnMut() -> RowVersion) -> Vec<wire::RowChange> {
         let mut news = Vec::new();
         for table in self.tables.values_mut() {
             let (Some(bound), Some(key)) = (&table.bound, &table.key) else { continue };

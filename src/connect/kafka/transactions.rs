@@ -12,7 +12,7 @@ use super::tables::topic;
 use crate::mapping::TableName;
 
 /// How long the first messages of a transaction wait for the others. Compaction may have removed some of them.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transactions of the last seconds.
 pub(super) struct Transactions {
@@ -91,7 +91,7 @@ impl Transactions {
 
     /// Reads the number of events of a transaction.
     pub(super) fn learn(&mut self, message: &Message) {
-        self.known.retain(|_, transaction| transaction.since.elapsed() < 2 * PATIENCE);
+        self.known.retain(|_, transaction| transaction.since.elapsed() < 2 * TRANSACTION_TIMEOUT);
         let Some(Marks { status, id: Some(serde_json::Value::String(id)), data_collections, .. }) = marks(message)
         else {
             return;
@@ -113,8 +113,8 @@ impl Transactions {
         let age = now.saturating_sub(u64::try_from(message.time).unwrap_or_default());
         let Some(known) = self.known.get(transaction) else { return true };
         known.events.is_some_and(|events| known.here >= events)
-            || known.since.elapsed() > PATIENCE
-            || Duration::from_millis(age) > PATIENCE
+            || known.since.elapsed() > TRANSACTION_TIMEOUT
+            || Duration::from_millis(age) > TRANSACTION_TIMEOUT
     }
 }
 

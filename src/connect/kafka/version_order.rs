@@ -26,7 +26,7 @@ pub(super) struct VersionOrder {
     /// The log position of the last snapshot. Its last rows may arrive after later changes from other partitions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     read_at: Option<u64>,
-    /// Earlier builds expect it: they take the number of a server for that of a log.
+    /// Unused. Earlier builds need the field in a stored position: they identify a log by the id of its server.
     server: u64,
     /// The greatest log position of a change in this generation.
     newest: u64,
@@ -60,10 +60,11 @@ struct LastChange {
 
 /// The distance between the versions of two changes, leaving room for changes of looked up rows in between.
 const STEP: u64 = 256;
-/// The same for changes that have one position. Even compressed, 8 of them take more than a byte of the log.
+/// The distance between the versions of changes at the same position. Even compressed, 8 changes take more than a byte
+/// of the log.
 const INNER_STEP: u64 = 32;
 /// The most servers whose transactions are remembered.
-const SERVERS: usize = 16;
+const MAX_SERVERS: usize = 16;
 
 impl VersionOrder {
     /// The version of the next change, wherever it comes from: newer than all before.
@@ -87,7 +88,7 @@ impl VersionOrder {
 
     /// The version of a snapshot's rows: newer than the deletion of the rows that it does not have, and older than all
     /// changes of its generation.
-    pub(super) fn of_snapshot(&self) -> RowVersion {
+    pub(super) fn snapshot_version(&self) -> RowVersion {
         RowVersion { commit: self.generation, part: 1 }
     }
 
@@ -122,7 +123,7 @@ impl VersionOrder {
                 let is_new = self.is_new(gtid, origin.time);
                 if origin.snapshot == SnapshotMarker::No {
                     self.horizons.note(Some(position), origin);
-                    if let Some(generation) = self.horizons.earlier(Some(position), origin) {
+                    if let Some(generation) = self.horizons.earlier_generation(Some(position), origin) {
                         return self.before_snapshot(
                             topic,
                             partition,
@@ -135,13 +136,16 @@ impl VersionOrder {
             (SnapshotMarker::No, CommitOrder::After(commit)) => {
                 self.newest = self.newest.max(position);
                 self.horizons.note(commit, origin);
-                RowVersion { commit: self.horizons.earlier(commit, origin).unwrap_or(self.generation), part: first }
+                RowVersion {
+                    commit: self.horizons.earlier_generation(commit, origin).unwrap_or(self.generation),
+                    part: first,
+                }
             }
             _ => {
                 if !self.reads(origin) {
                     self.begin_snapshot(origin, position);
                 }
-                self.of_snapshot()
+                self.snapshot_version()
             }
         }
     }
@@ -170,7 +174,7 @@ impl VersionOrder {
         };
         // Earlier builds noted none.
         let has_none = self.gtids.is_empty();
-        if self.gtids.len() >= SERVERS && !self.gtids.contains_key(&server) {
+        if self.gtids.len() >= MAX_SERVERS && !self.gtids.contains_key(&server) {
             self.gtids.pop_first();
         }
         let last = self.gtids.entry(server).or_default();
@@ -212,7 +216,7 @@ impl VersionOrder {
         let begun = known.filter(|last| last.generation == self.generation);
         let before = match known {
             Some(_) => begun.map(|last| last.position),
-            // The first one since the start.
+            // The first change since the start.
             None => Some(self.newest),
         };
         let is_behind = before.is_some_and(|before| position < before);
@@ -230,7 +234,7 @@ impl VersionOrder {
                 }
                 last.part.saturating_add(INNER_STEP)
             }
-            // What came before the start may have this position.
+            // A change from before the start may have the same position.
             None if known.is_none() && position == self.newest => self.part.max(first).saturating_add(INNER_STEP),
             Some(_) | None => first,
         };
@@ -265,7 +269,7 @@ mod tests {
         Origin { position: Some(position), commits, snapshot, is_anew: false, time: None, processed: None }
     }
 
-    fn of_postgres(order: &mut VersionOrder, position: u64, snapshot: SnapshotMarker) -> RowVersion {
+    fn postgres_version(order: &mut VersionOrder, position: u64, snapshot: SnapshotMarker) -> RowVersion {
         order.version(TOPIC, 0, Some(&origin(position, snapshot, CommitOrder::After(None))))
     }
 
@@ -290,7 +294,7 @@ mod tests {
     #[test]
     fn what_is_sent_again_is_no_newer_and_what_was_read_hides_no_change() {
         let mut order = VersionOrder::default();
-        let mut version = |position, snapshot| of_postgres(&mut order, position, snapshot);
+        let mut version = |position, snapshot| postgres_version(&mut order, position, snapshot);
         let first = version(100, SnapshotMarker::Whole);
         assert_eq!(version(100, SnapshotMarker::Last), first, "all rows of a snapshot are equally old");
         let open = version(90, SnapshotMarker::No);
@@ -301,7 +305,7 @@ mod tests {
         assert_eq!(version(120, SnapshotMarker::No), later);
         let deleted = order.latest();
         assert!(order.settled_below() <= deleted.commit, "it is remembered while older states may be sent again");
-        let mut version = |position, snapshot| of_postgres(&mut order, position, snapshot);
+        let mut version = |position, snapshot| postgres_version(&mut order, position, snapshot);
         assert!(deleted > later && deleted < version(144, SnapshotMarker::No));
         assert_eq!(version(90, SnapshotMarker::No), open, "still the same");
         let read_again = version(130, SnapshotMarker::Part);
@@ -318,7 +322,7 @@ mod tests {
     #[test]
     fn what_a_snapshot_has_is_newer_than_the_deletion_of_what_it_lacks() {
         let mut order = VersionOrder::default();
-        let mut version = |position, snapshot| of_postgres(&mut order, position, snapshot);
+        let mut version = |position, snapshot| postgres_version(&mut order, position, snapshot);
         let first = version(100, SnapshotMarker::Whole);
         let deletion = RowVersion { part: 0, ..first };
         let changed = version(120, SnapshotMarker::No);

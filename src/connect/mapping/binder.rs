@@ -268,7 +268,7 @@ impl BoundTable {
 
     /// The most bytes for a row with these values: relationships as the cluster counts them, and stored content.
     #[must_use]
-    pub fn most_bytes(&self, values: &[ColumnValue]) -> usize {
+    pub fn max_bytes(&self, values: &[ColumnValue]) -> usize {
         // Names and separators of a relationship; an escaped character takes three bytes.
         const FIXED: usize = 160;
         const ESCAPED: usize = 3;
@@ -422,7 +422,7 @@ impl BoundTable {
         let help = parts.iter().find_map(|part| match part {
             BoundPart::Column { at, filters } => {
                 let column = &self.columns[*at];
-                Some((&column.name, filters.that_help(column.text(&values[*at])?)?))
+                Some((&column.name, filters.suggestion(column.text(&values[*at])?)?))
             }
             BoundPart::Text(_) => None,
         });

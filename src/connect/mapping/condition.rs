@@ -16,7 +16,7 @@ use super::problem::{Fault, Quoted};
 use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of};
 
 /// The most evaluation steps for one row; far more than any sensible condition needs.
-const STEPS: u64 = 100_000;
+const MAX_EVALUATION_STEPS: u64 = 100_000;
 
 /// A condition, checked against the columns of a table.
 #[derive(Debug)]
@@ -74,13 +74,15 @@ impl Condition {
             return Err(quoted.fault(0, format!("the condition names no column; the columns are: {}", listed(columns))));
         }
         // Some comparisons are only possible between values of any type, such as those of numbers with text.
-        let of = |keeps_types, has_lists| Self::of(text, &words, &named, Typing { keeps_types, has_lists });
-        let made =
-            of(true, true).or_else(|_| of(true, false)).or_else(|_| of(false, true)).or_else(|_| of(false, false));
+        let of = |keeps_types, has_lists| Self::compile_with(text, &words, &named, Typing { keeps_types, has_lists });
+        let made = compile_with(true, true)
+            .or_else(|_| compile_with(true, false))
+            .or_else(|_| compile_with(false, true))
+            .or_else(|_| compile_with(false, false));
         made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error.message, &words)))
     }
 
-    fn of(text: &str, words: &[Word<'_>], columns: &[Column], typing: Typing) -> Result<Self, CompileError> {
+    fn compile_with(text: &str, words: &[Word<'_>], columns: &[Column], typing: Typing) -> Result<Self, CompileError> {
         let mut parameters = BTreeMap::new();
         let mut used = Vec::new();
         let mut rewriting = Rewriting::default();
@@ -155,11 +157,11 @@ impl Condition {
                 context.insert(name.clone(), Json::Bool(*value == ColumnValue::Null));
             }
             if let Some(text) = value.text() {
-                column.give(text, &mut context)?;
+                column.add_to_context(text, &mut context)?;
             }
         }
         let context = CaveatContext::from_map(context).map_err(|error| error.to_string())?;
-        let outcome = self.caveat.evaluate_within(&context, &CaveatContext::new(), &mut STEPS.clone());
+        let outcome = self.caveat.evaluate_within(&context, &CaveatContext::new(), &mut MAX_EVALUATION_STEPS.clone());
         match outcome.map_err(|error| error.to_string())? {
             CaveatOutcome::True => Ok(true),
             CaveatOutcome::False | CaveatOutcome::Missing(_) => Ok(false),
@@ -169,7 +171,7 @@ impl Condition {
 
 impl NamedColumn {
     /// Adds what the value `text` means to the parameters.
-    fn give(&self, text: &str, context: &mut Map<String, Json>) -> Result<(), String> {
+    fn add_to_context(&self, text: &str, context: &mut Map<String, Json>) -> Result<(), String> {
         if let Some(name) = &self.folded {
             context.insert(name.clone(), Json::from(text.to_lowercase()));
         }
@@ -239,7 +241,7 @@ fn plain(text: &str, columns: &[Column]) -> Result<(String, Vec<Column>), (usize
         let at =
             at.ok_or_else(|| (begin, format!("there is no column {name:?}; the columns are: {}", listed(columns))))?;
         if is_plain(name) {
-            // It may stand elsewhere without backquotes.
+            // The column's name may also stand elsewhere without backquotes.
             places.push((begin..begin + word.len(), format!(" {name} ")));
             continue;
         }

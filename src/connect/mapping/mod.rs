@@ -39,7 +39,8 @@ pub struct Mapping {
     relations: BTreeSet<(TypeName, RelationName)>,
     /// The text of the file, for the positions of problems.
     text: String,
-    /// The schema language of the store, which says what ids may look like; if it is unknown, the nodes judge them.
+    /// The schema language of the store, which says what ids may look like; if it is unknown, the nodes validate the
+    /// ids.
     language: Option<Language>,
     /// The types of values whose names the schema gives to ordinary definitions.
     own_types: Vec<ValueType>,
@@ -154,17 +155,17 @@ impl Mapping {
     pub fn canonical(&self) -> String {
         let mut text = String::from("mapping 1\n");
         for (object_type, relation) in &self.relations {
-            writeln!(text, "relation {object_type}#{relation}").expect(TAKES_ALL);
+            writeln!(text, "relation {object_type}#{relation}").expect(WRITE_TO_STRING);
         }
         for table in &self.tables {
             let when =
                 |when: &Option<Quoted>| when.as_ref().map_or(String::new(), |when| format!(" when {:?}", when.value));
             writeln!(text, "table {:?} {:?}{}", table.name.schema, table.name.name, when(&table.when))
-                .expect(TAKES_ALL);
+                .expect(WRITE_TO_STRING);
             let mut lines: Vec<String> =
                 table.entries.iter().map(|entry| format!("{entry}{}", when(&entry.when))).collect();
             lines.sort();
-            lines.iter().for_each(|line| writeln!(text, "{line}").expect(TAKES_ALL));
+            lines.iter().for_each(|line| writeln!(text, "{line}").expect(WRITE_TO_STRING));
         }
         text
     }
@@ -192,7 +193,7 @@ fn add_looked_up(tables: &mut BTreeMap<TableName, TableMapping>) {
     }
 }
 
-const TAKES_ALL: &str = "a string takes everything";
+const WRITE_TO_STRING: &str = "a string takes everything";
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

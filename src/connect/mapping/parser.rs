@@ -26,8 +26,8 @@ impl Mapping {
         let root = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let odd = text[offset.min(text.len())..].lines().next().and_then(|line| line.chars().find_map(look_alike));
-            let said = odd.unwrap_or_else(|| error.message().replace('\n', " "));
-            placed(vec![Fault::new(offset, format!("this is not TOML: {said}"))])
+            let message = odd.unwrap_or_else(|| error.message().replace('\n', " "));
+            placed(vec![Fault::new(offset, format!("this is not TOML: {message}"))])
         })?;
         let mut reader = Reader { text, faults: Vec::new() };
         let scim = root.get_ref().get("scim").and_then(|node| reader.scim(node));

@@ -11,13 +11,13 @@ use super::{Entry, Mapping};
 impl Mapping {
     /// The problems of the mapping with this schema.
     #[must_use]
-    pub fn judge(&self, schema: &Schema) -> Vec<Problem> {
+    pub fn validate(&self, schema: &Schema) -> Vec<Problem> {
         let entries = self.tables.iter().flat_map(|table| &table.entries);
-        entries.flat_map(|entry| judge(entry, schema)).map(|fault| fault.place(&self.text)).collect()
+        entries.flat_map(|entry| validate_entry(entry, schema)).map(|fault| fault.place(&self.text)).collect()
     }
 }
 
-fn judge(entry: &Entry, schema: &Schema) -> Vec<Fault> {
+fn validate_entry(entry: &Entry, schema: &Schema) -> Vec<Fault> {
     let mut faults = Vec::new();
     if let Err(error) = schema.check_tuple(&example(entry)) {
         faults.push(entry.written.fault(0, error.message));

@@ -55,8 +55,8 @@ impl Filters {
         if self.escape { escape_id(value, to) } else { to.push_str(value) }
     }
 
-    /// The filters with which an id can have such a value, if more of them help.
-    pub(super) fn that_help(self, value: &str) -> Option<&'static str> {
+    /// The filters to suggest, if further filters would make `value` a valid id.
+    pub(super) fn suggestion(self, value: &str) -> Option<&'static str> {
         let is_padded = !self.trim && value.trim_matches(' ') != value;
         match (self.escape, is_padded, needs_escape(value.trim_matches(' '))) {
             (false, true, true) => Some("|trim|escape"),
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn what_is_none_says_where_and_what_to_write() {
-        for (text, column, said) in [
+        for (text, column, message) in [
             ("folder:{id}", 1, "is not a relationship"),
             ("folder:{id}#parent@{kind}:{parent_id}", 20, "types and relations are fixed"),
             ("folder:{id}#{relation}@user:{id}", 13, "types and relations are fixed"),
@@ -308,7 +308,7 @@ mod tests {
             ("folder:a b{id}#parent@user:{id}", 8, "not valid"),
         ] {
             let fault = parse(text).expect_err(text);
-            assert!(fault.message.contains(said), "{text}: {}", fault.message);
+            assert!(fault.message.contains(message), "{text}: {}", fault.message);
             assert_eq!(fault.offset, column, "{text}");
         }
     }
@@ -321,14 +321,14 @@ mod tests {
             ("a b", Some("|escape"), "a=20b"),
             (" a b ", Some("|trim|escape"), "a=20b"),
         ] {
-            assert_eq!(Filters::default().that_help(value), help, "{value:?}");
+            assert_eq!(Filters::default().suggestion(value), help, "{value:?}");
             let filters = help.map(|help| Filters::parse(&help[1..], "name").expect("valid")).unwrap_or_default();
-            assert_eq!(filters.that_help(value), None, "{value:?}");
+            assert_eq!(filters.suggestion(value), None, "{value:?}");
             let mut made = String::new();
             filters.write(value, &mut made);
             assert_eq!(made, id, "{value:?}");
         }
-        assert_eq!(Filters { trim: true, ..Filters::default() }.that_help("a b "), Some("|trim|escape"));
+        assert_eq!(Filters { trim: true, ..Filters::default() }.suggestion("a b "), Some("|trim|escape"));
     }
 
     #[test]

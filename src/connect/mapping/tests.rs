@@ -160,9 +160,9 @@ fn conditions_compare_with_null_and_with_values() {
     ] {
         assert_eq!(holds(when, big, "NULL"), expected, "{when}: {big}");
     }
-    for (when, said) in [("role = \"x\"", "==, &&"), ("role == \"x\" AND big > 1", "==, &&"), ("role > 1", "3:16")] {
+    for (when, message) in [("role = \"x\"", "==, &&"), ("role == \"x\" AND big > 1", "==, &&"), ("role > 1", "3:16")] {
         let problems = bound(when).expect_err(when);
-        assert!(problems[0].contains(said), "{when}: {problems:?}");
+        assert!(problems[0].contains(message), "{when}: {problems:?}");
     }
 }
 
@@ -268,14 +268,14 @@ fn a_condition_names_any_column() {
     }
     let twice = bound("`id` > 1 && id < 3").expect("a name may stand with and without backquotes");
     assert_eq!(given(&twice, &["2", "NULL", "t", "1"]).expect("valid").len(), 1);
-    for (when, said) in [
+    for (when, message) in [
         ("left_at == null", "3:9: the condition names no column; the columns are: id, `left at`, `in`, `Größe`"),
         ("id > 1 && `left` == null", "3:19: there is no column \"left\""),
         ("id > 1 && `left at == null", "3:19: this ` is not closed"),
         ("`left at` == null && `in` > 1", "3:35: >"),
     ] {
         let problems = bound(when).expect_err(when);
-        assert!(problems[0].starts_with(said), "{when}: {problems:?}");
+        assert!(problems[0].starts_with(message), "{when}: {problems:?}");
     }
 }
 
@@ -364,7 +364,7 @@ fn problems_say_line_column_and_what_to_do() {
 }
 
 #[test]
-fn columns_and_conditions_are_judged_against_the_table() {
+fn columns_and_conditions_are_validated_against_the_table() {
     let mapping = Mapping::parse(MAPPING).expect("valid");
     let problems = bind(&mapping, "public.folders", &[("id", ColumnKind::Int), ("parent", ColumnKind::Int)])
         .expect_err("no column");
@@ -390,12 +390,12 @@ fn the_schema_must_allow_what_is_mapped() {
         spicedb::parse(&text).expect("valid")
     };
     let mapping = Mapping::parse(MAPPING).expect("valid");
-    assert_eq!(mapping.judge(&schema("user with office and expiration")), []);
-    let problems = mapping.judge(&schema("user"));
+    assert_eq!(mapping.validate(&schema("user with office and expiration")), []);
+    let problems = mapping.validate(&schema("user"));
     assert_eq!(problems.len(), 1);
     assert!(problems[0].line == 16 && problems[0].message.contains("not allowed"), "{problems:?}");
     let other = MAPPING.replace("strict = true", "strickt = true");
-    let problems = Mapping::parse(&other).expect("valid").judge(&schema("user with office and expiration"));
+    let problems = Mapping::parse(&other).expect("valid").validate(&schema("user with office and expiration"));
     assert!(problems.len() == 1 && problems[0].message.contains("\"strickt\""), "{problems:?}");
 }
 
@@ -433,7 +433,7 @@ fn columns_give_plain_values_to_attributes() {
                   attribute tags: set<string>; attribute since: timestamp; attribute rate: double }";
     let schema = spicedb::parse(schema).expect("valid");
     let mapping = Mapping::parse(VALUES).expect("valid").under_schema(&schema);
-    assert!(mapping.judge(&schema).is_empty() && mapping.has_values());
+    assert!(mapping.validate(&schema).is_empty() && mapping.has_values());
     let staff = bind(&mapping, "public.staff", &kinds).expect("it fits");
     let row = given(&staff, &["7", "", "t", r#"{a.b,"c, d",NULL}"#, "2030-01-01 01:00:00+01", "1.50"]).expect("valid");
     let subjects: Vec<&str> = row.iter().filter_map(|text| Some(text.split_once('@')?.1)).collect();

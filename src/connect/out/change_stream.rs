@@ -19,15 +19,15 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::OutputPosition;
 
 /// The most changes passed to a target before it must store them.
-const MAX_AHEAD: usize = 5_000;
+const MAX_UNSTORED_CHANGES: usize = 5_000;
 /// How often the cluster is asked for its newest state.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A stream that is behind the cluster and sends nothing for this long is considered dead.
-const SILENCE: Duration = Duration::from_secs(60);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What an attempt needs besides the cluster and the target.
 pub(super) struct OutputRun<'r> {
-    pub(super) tell: EventListener<'r>,
+    pub(super) listener: EventListener<'r>,
     pub(super) metrics: &'r Metrics,
     pub(super) stop: &'r CancellationToken,
     /// Stop when the target has everything that the cluster had at the beginning.
@@ -63,10 +63,14 @@ impl LagMeter {
     }
 
     /// Reads the cluster's newest state, unless the stream, which is at `at`, has yet to reach the last one.
-    pub(super) async fn glance<S: StoreApi>(&mut self, store: &S, at: Revision) -> Result<(), ConnectorError> {
+    pub(super) async fn poll_newest_state<S: StoreApi>(
+        &mut self,
+        store: &S,
+        at: Revision,
+    ) -> Result<(), ConnectorError> {
         if self.mark.is_some() {
             let (heard, busy) = self.heard;
-            let is_silent = heard.elapsed().saturating_sub(busy) > SILENCE;
+            let is_silent = heard.elapsed().saturating_sub(busy) > STREAM_TIMEOUT;
             return if is_silent { Err(ConnectorError::Later("the node does not respond".to_owned())) } else { Ok(()) };
         }
         let asked = Instant::now();
@@ -76,13 +80,13 @@ impl LagMeter {
     }
 
     /// Notes that the stream sent something.
-    pub(super) fn hear(&mut self) {
+    pub(super) fn note_message(&mut self) {
         self.heard = (Instant::now(), Duration::ZERO);
     }
 
     /// Notes that the stream has reached `at`.
     pub(super) fn reach(&mut self, at: Revision) {
-        self.hear();
+        self.note_message();
         self.note(at);
     }
 
@@ -93,7 +97,7 @@ impl LagMeter {
     }
 
     /// Notes that nothing was missing at `moment`.
-    fn had_all(&mut self, moment: Instant) {
+    fn note_caught_up(&mut self, moment: Instant) {
         self.current = self.current.max(Some(moment));
     }
 
@@ -139,10 +143,10 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
     match reason {
         Some(reason) => {
             run.metrics.snapshots.inc();
-            (run.tell)(ConnectorEvent::Note(format!("everything is written again: {reason}")));
-            target.take(TargetEvent::Begin).await?;
+            (run.listener)(ConnectorEvent::Note(format!("everything is written again: {reason}")));
+            target.receive(TargetEvent::Begin).await?;
         }
-        None => (run.tell)(ConnectorEvent::Following { from: at.to_string() }),
+        None => (run.listener)(ConnectorEvent::Following { from: at.to_string() }),
     }
     let mut lag = LagMeter::new();
     loop {
@@ -152,23 +156,23 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         tokio::select! {
             biased;
             () = run.stop.cancelled() => return target.settle(lag.age()).await,
-            () = lag.tick() => lag.glance(store, at).await?,
-            told = reader.next() => {
-                let told = told?;
-                is_due = !matches!(told, TargetEvent::Reached(_)) || until.is_some();
-                take(target, told, &mut at, &mut ahead).await?;
+            () = lag.tick() => lag.poll_newest_state(store, at).await?,
+            event = reader.next() => {
+                let event = event?;
+                is_due = !matches!(event, TargetEvent::Reached(_)) || until.is_some();
+                receive(target, event, &mut at, &mut ahead).await?;
                 lag.reach(at);
             }
         }
         // Messages that are already available are included.
-        while ahead > 0 && ahead < MAX_AHEAD {
-            let Ok(told) = tokio::time::timeout(Duration::ZERO, reader.next()).await else { break };
-            take(target, told?, &mut at, &mut ahead).await?;
+        while ahead > 0 && ahead < MAX_UNSTORED_CHANGES {
+            let Ok(event) = tokio::time::timeout(Duration::ZERO, reader.next()).await else { break };
+            receive(target, event?, &mut at, &mut ahead).await?;
             lag.reach(at);
         }
         let is_done = until.is_some_and(|until| until <= at);
         if is_done {
-            lag.had_all(begun);
+            lag.note_caught_up(begun);
         }
         if is_due {
             let since = Instant::now();
@@ -182,13 +186,13 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
     }
 }
 
-async fn take<T: Target>(
+async fn receive<T: Target>(
     target: &mut T,
-    told: TargetEvent,
+    event: TargetEvent,
     at: &mut Revision,
     ahead: &mut usize,
 ) -> Result<(), ConnectorError> {
-    match &told {
+    match &event {
         TargetEvent::Begin => {}
         TargetEvent::There(relationships) => *ahead += relationships.len(),
         TargetEvent::Whole(zookie) | TargetEvent::Reached(zookie) => *at = index(zookie),
@@ -197,7 +201,7 @@ async fn take<T: Target>(
             *at = index(&transaction.zookie);
         }
     }
-    target.take(told).await
+    target.receive(event).await
 }
 
 // The events that a target receives, in order: either all relationships and then the changes, or only the changes
@@ -230,10 +234,10 @@ pub(crate) struct Transaction {
 
 /// A system that receives events.
 pub(crate) trait Target: Send {
-    /// The position up to which it has stored everything.
+    /// The position up to which the target has stored everything.
     fn reached(&self) -> Option<&OutputPosition>;
     /// Passes an event to the target. It may be lost until [`Self::settle`] returns.
-    fn take(&mut self, told: TargetEvent) -> impl Future<Output = Result<(), ConnectorError>> + Send;
+    fn receive(&mut self, event: TargetEvent) -> impl Future<Output = Result<(), ConnectorError>> + Send;
     /// Returns when all events and the position are stored. `age` is the time since nothing was missing, if it is
     /// known.
     fn settle(&mut self, age: Option<Duration>) -> impl Future<Output = Result<(), ConnectorError>> + Send;
@@ -354,9 +358,9 @@ mod tests {
             owned: [("document".to_owned(), "parent".to_owned())].into(),
             is_whole: false,
         };
-        let mut told = Vec::new();
+        let mut event = Vec::new();
         while let Ok(next) = reader.next().await {
-            told.push(match next {
+            event.push(match next {
                 TargetEvent::Begin => "begin".to_owned(),
                 TargetEvent::There(there) => format!("{} there", there.len()),
                 TargetEvent::Whole(zookie) => format!("whole {zookie}"),
@@ -364,6 +368,6 @@ mod tests {
                 TargetEvent::Reached(zookie) => format!("reached {zookie}"),
             });
         }
-        assert_eq!(told, ["1 there", "0 there", "whole a", "reached b", "changed c", "reached d"]);
+        assert_eq!(event, ["1 there", "0 there", "whole a", "reached b", "changed c", "reached d"]);
     }
 }

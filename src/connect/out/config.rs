@@ -32,7 +32,7 @@ pub enum OutputContent {
         /// The permissions; each gets its own table.
         questions: Vec<Question>,
         /// The most rows of one table.
-        most_rows: u64,
+        max_rows: u64,
     },
 }
 
@@ -62,7 +62,8 @@ struct Written {
     without: Vec<Spanned<String>>,
     #[serde(default)]
     permissions: Vec<Spanned<String>>,
-    most_rows: Option<Spanned<u64>>,
+    #[serde(rename = "most_rows")]
+    max_rows: Option<Spanned<u64>>,
     #[serde(default)]
     statements: BTreeMap<Spanned<String>, WrittenStatements>,
 }
@@ -142,7 +143,7 @@ impl RelationshipSelection {
 
     /// Whether the statements of `relation` tell `subjects` apart: types, each with the relation of a set or nothing.
     #[must_use]
-    pub fn tells_apart(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
+    pub fn distinguishes(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
         let Some(Statements { touch, delete, .. }) = self.statements.get(relation) else { return true };
         [touch, delete].into_iter().all(|statement| {
             let has_type = statement.has(Field::SubjectType);
@@ -165,14 +166,14 @@ impl RelationshipSelection {
 }
 
 fn read(written: Written, text: &str, faults: &mut Vec<Fault>) -> OutputConfig {
-    let Written { name, relations, without, permissions, most_rows, statements } = written;
+    let Written { name, relations, without, permissions, max_rows, statements } = written;
     if !is_name(name.get_ref()) {
         let message = "the name of an output has 1 to 50 characters of a-z, 0-9 and _, and begins with a letter";
         faults.push(Fault::new(name.span().start, message));
     }
-    let most = relations.len().max(without.len()).max(permissions.len()).max(statements.len());
-    if most > MAX_NAMES {
-        faults.push(Fault::new(0, format!("a list has {most} names, at most {MAX_NAMES} are allowed")));
+    let longest_list = relations.len().max(without.len()).max(permissions.len()).max(statements.len());
+    if longest_list > MAX_NAMES {
+        faults.push(Fault::new(0, format!("a list has {longest_list} names, at most {MAX_NAMES} are allowed")));
     }
     let name = name.into_inner();
     if !permissions.is_empty() {
@@ -182,11 +183,11 @@ fn read(written: Written, text: &str, faults: &mut Vec<Fault>) -> OutputConfig {
             faults.push(Fault::new(other.span().start, APART));
         }
         let questions = permissions.iter().filter_map(|written| permission(written, faults)).collect();
-        let most_rows = most_rows.map_or(MAX_ROWS, Spanned::into_inner);
-        return OutputConfig { name, what: OutputContent::Permissions { questions, most_rows } };
+        let max_rows = max_rows.map_or(MAX_ROWS, Spanned::into_inner);
+        return OutputConfig { name, what: OutputContent::Permissions { questions, max_rows } };
     }
-    if let Some(most_rows) = most_rows {
-        faults.push(Fault::new(most_rows.span().start, "most_rows belongs to permissions"));
+    if let Some(max_rows) = max_rows {
+        faults.push(Fault::new(max_rows.span().start, "most_rows belongs to permissions"));
     }
     let mut questions: Vec<Question> = relations.iter().filter_map(|written| relation(written, faults)).collect();
     let mut known = BTreeMap::new();
@@ -255,7 +256,7 @@ mod tests {
         let expected = [("document", "viewer"), ("folder", "")].map(|(of, name)| (of.to_owned(), name.to_owned()));
         assert_eq!(filters, expected);
         let outline = OutputConfig::parse("name = \"pages\"\npermissions = [\"document#view\"]").expect("valid");
-        assert!(matches!(outline.what(), OutputContent::Permissions { most_rows: MAX_ROWS, .. }), "{outline:?}");
+        assert!(matches!(outline.what(), OutputContent::Permissions { max_rows: MAX_ROWS, .. }), "{outline:?}");
         let statements = "name = \"shares\"
 [statements.\"document#viewer\"]
 touch = \"INSERT INTO s VALUES ({resource_id}, {subject_id}, {expires_at})\"
@@ -268,16 +269,16 @@ clear = \"DELETE FROM s\"";
         let subjects = |all: &[(&str, &str)]| -> BTreeSet<(String, String)> {
             all.iter().map(|(of, set)| ((*of).to_owned(), (*set).to_owned())).collect()
         };
-        assert!(changes.tells_apart("document#viewer", &subjects(&[("user", "")])));
+        assert!(changes.distinguishes("document#viewer", &subjects(&[("user", "")])));
         let mixed = subjects(&[("user", ""), ("group", "member")]);
-        assert!(!changes.tells_apart("document#viewer", &mixed), "the user 7 and the group 7 give the same row");
-        assert!(changes.tells_apart("document#owner", &mixed), "it has no statements");
+        assert!(!changes.distinguishes("document#viewer", &mixed), "the user 7 and the group 7 give the same row");
+        assert!(changes.distinguishes("document#owner", &mixed), "it has no statements");
         assert_eq!(changes.sql()[0], ("document#viewer".to_owned(), "DELETE FROM s".to_owned()));
     }
 
     #[test]
     fn what_is_wrong_is_said_at_its_place() {
-        for (text, place, said) in [
+        for (text, place, message) in [
             ("name = \"Search\"", (1, 8), "a-z"),
             ("name = \"s\"\nrelation = []", (2, 1), "unknown field"),
             ("name = \"s\"\npermissions = [\"document\"]", (2, 16), "document#view"),
@@ -292,7 +293,7 @@ clear = \"DELETE FROM s\"";
         ] {
             let problems = OutputConfig::parse(text).expect_err(text);
             let first = &problems[0];
-            assert!((first.line, first.column) == place && first.message.contains(said), "{text}: {problems:?}");
+            assert!((first.line, first.column) == place && first.message.contains(message), "{text}: {problems:?}");
         }
     }
 }

@@ -131,14 +131,14 @@ mod tests {
         ] {
             assert_eq!(Url::parse(text).expect(text).to_string(), shown);
         }
-        for (text, said) in [
+        for (text, message) in [
             ("https://a:secret@host/", "signed"),
             ("https://", "https://host/path"),
             ("/a", "https://"),
             ("http://127.0.0.1:80800/", "65535"),
         ] {
             let error = Url::parse(text).expect_err(text).to_string();
-            assert!(error.contains(said) && !error.contains("secret@"), "{text}: {error}");
+            assert!(error.contains(message) && !error.contains("secret@"), "{text}: {error}");
         }
     }
 }

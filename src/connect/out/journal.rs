@@ -17,7 +17,7 @@ use super::change_stream::{TargetEvent, Transaction};
 pub type RelationshipFormat = fn(Relationship) -> Value;
 
 /// Lines are buffered up to this size before they are written.
-const GATHERED_BYTES: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// A position in a file, and the identity of that file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,15 +35,15 @@ pub(super) struct Journal {
     gathered: Vec<u8>,
     show: RelationshipFormat,
     /// The most updates in a line; a larger transaction takes several lines.
-    most: usize,
+    max_updates: usize,
 }
 
 impl Journal {
     /// Opens the file, and creates it if it is missing.
-    pub(super) fn open(path: &Path, mode: u32, show: RelationshipFormat, most: usize) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, mode: u32, show: RelationshipFormat, max_updates: usize) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let file = options.read(true).append(true).create(true).mode(mode).open(path)?;
-        Ok(Self { path: path.to_owned(), mode, file, gathered: Vec::new(), show, most: most.max(1) })
+        Ok(Self { path: path.to_owned(), mode, file, gathered: Vec::new(), show, max_updates: max_updates.max(1) })
     }
 
     /// Visits each complete line after `mark`, or all lines if the file is another one. Removes an incomplete last
@@ -70,9 +70,9 @@ impl Journal {
         if self.file.metadata()?.len() > length { self.file.set_len(length) } else { Ok(()) }
     }
 
-    /// Appends the lines for `told`.
-    pub(super) fn add(&mut self, told: TargetEvent) -> io::Result<()> {
-        match told {
+    /// Appends the lines for `event`.
+    pub(super) fn add(&mut self, event: TargetEvent) -> io::Result<()> {
+        match event {
             TargetEvent::Begin => self.line(&json!({ "snapshot": "begin" })),
             TargetEvent::There(relationships) if relationships.is_empty() => Ok(()),
             TargetEvent::There(relationships) => {
@@ -85,8 +85,8 @@ impl Journal {
                 let metadata = metadata.and_then(|metadata| to_json_text(Some(&metadata)).ok());
                 let metadata: Option<Value> = metadata.and_then(|text| serde_json::from_str(&text).ok());
                 let mut left = updates.into_iter().map(|update| self.update(update)).collect::<Vec<_>>();
-                while left.len() > self.most {
-                    let rest = left.split_off(self.most);
+                while left.len() > self.max_updates {
+                    let rest = left.split_off(self.max_updates);
                     self.line(&json!({ "updates": left, "metadata": metadata, "more": true }))?;
                     left = rest;
                 }
@@ -108,7 +108,7 @@ impl Journal {
     fn line(&mut self, line: &Value) -> io::Result<()> {
         serde_json::to_writer(&mut self.gathered, line)?;
         self.gathered.push(b'\n');
-        if self.gathered.len() >= GATHERED_BYTES { self.write() } else { Ok(()) }
+        if self.gathered.len() >= BUFFER_BYTES { self.write() } else { Ok(()) }
     }
 
     fn write(&mut self) -> io::Result<()> {
@@ -126,7 +126,7 @@ impl Journal {
         if there.is_ok_and(|inode| inode == known.ino()) {
             return Ok(JournalPosition { inode: known.ino(), length: known.len() });
         }
-        *self = Self::open(&self.path, self.mode, self.show, self.most)?;
+        *self = Self::open(&self.path, self.mode, self.show, self.max_updates)?;
         Ok(JournalPosition { inode: self.file.metadata()?.ino(), length: 0 })
     }
 

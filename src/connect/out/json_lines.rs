@@ -13,7 +13,7 @@ use crate::error::ConnectorError;
 use crate::postgres::OutputPosition;
 
 /// The permission bits that a shell would use.
-const READABLE: u32 = 0o666;
+const FILE_MODE: u32 = 0o666;
 
 /// The content of the position file.
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ struct Record {
 pub(super) struct JsonLinesFile {
     path: PathBuf,
     journal: Journal,
-    keep: PositionFile,
+    position_file: PositionFile,
     settings: String,
     current_at: Option<u64>,
     reached: Option<OutputPosition>,
@@ -43,8 +43,8 @@ fn position(path: &Path) -> PathBuf {
 
 impl JsonLinesFile {
     pub(super) fn open(path: &Path, show: RelationshipFormat, settings: String) -> Result<Self, ConnectorError> {
-        let (keep, record) = PositionFile::take::<Record>(&position(path))?;
-        let mut journal = Journal::open(path, READABLE, show, usize::MAX).map_err(unusable(path))?;
+        let (position_file, record) = PositionFile::lock::<Record>(&position(path))?;
+        let mut journal = Journal::open(path, FILE_MODE, show, usize::MAX).map_err(unusable(path))?;
         let mut reached = None;
         let mut current = None;
         if let Some(Record { settings, mut zookie, current_at, mark }) = record {
@@ -63,11 +63,11 @@ impl JsonLinesFile {
             current = current_at;
         }
         let path = path.to_owned();
-        Ok(Self { path, journal, keep, settings, current_at: current, reached, next: None, is_partial: false })
+        Ok(Self { path, journal, position_file, settings, current_at: current, reached, next: None, is_partial: false })
     }
 
     /// The position of the file at `path`, without locking it.
-    pub(super) fn look(path: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
+    pub(super) fn read_position(path: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
         let record = position_file::read::<Record>(&position(path))?;
         let reached = |Record { settings, zookie, current_at, .. }| OutputPosition {
             zookie,
@@ -94,15 +94,15 @@ impl Target for JsonLinesFile {
         self.reached.as_ref()
     }
 
-    async fn take(&mut self, told: TargetEvent) -> Result<(), ConnectorError> {
-        match &told {
+    async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
+        match &event {
             TargetEvent::Begin => self.is_partial = true,
             TargetEvent::There(_) => {}
             TargetEvent::Whole(zookie) => (self.is_partial, self.next) = (false, Some(zookie.clone())),
             TargetEvent::Changed(transaction) => self.next = Some(transaction.zookie.clone()),
             TargetEvent::Reached(zookie) => self.next = Some(zookie.clone()),
         }
-        self.journal.add(told).map_err(unusable(&self.path))
+        self.journal.add(event).map_err(unusable(&self.path))
     }
 
     async fn settle(&mut self, age: Option<Duration>) -> Result<(), ConnectorError> {
@@ -115,7 +115,7 @@ impl Target for JsonLinesFile {
         self.current_at = age.map(before).or(self.current_at);
         let settings = self.settings.clone();
         let current_at = self.current_at;
-        self.keep.put(&Record { settings: settings.clone(), zookie: zookie.clone(), current_at, mark })?;
+        self.position_file.put(&Record { settings: settings.clone(), zookie: zookie.clone(), current_at, mark })?;
         self.reached = Some(OutputPosition { zookie, settings, age });
         Ok(())
     }

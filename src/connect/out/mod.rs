@@ -40,12 +40,12 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::{self, Address, OutputPosition};
 
 /// The first and the longest pause between two attempts, and the same for failures that somebody has to correct.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-const SETUP_PAUSE: Duration = Duration::from_secs(10);
-const LONGEST_SETUP_PAUSE: Duration = Duration::from_secs(300);
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const MIN_SETUP_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_SETUP_BACKOFF: Duration = Duration::from_secs(300);
 /// The time limit for work in progress after a stop.
-const LAST_WRITES: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The target of an output.
 #[derive(Debug, Clone)]
@@ -85,44 +85,44 @@ impl OutputConnector {
     pub async fn run<S: StoreApi>(
         &self,
         store: &S,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         metrics: &Metrics,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
-        let run = OutputRun { tell, metrics, stop, once: self.once };
-        let mut pause = FIRST_PAUSE;
-        let mut setup_pause = SETUP_PAUSE;
+        let run = OutputRun { listener, metrics, stop, once: self.once };
+        let mut backoff = MIN_BACKOFF;
+        let mut setup_backoff = MIN_SETUP_BACKOFF;
         let mut has_worked = false;
         loop {
             let before = metrics.progress();
             let ended = tokio::select! {
                 ended = self.attempt(store, &run) => ended,
                 // The next run continues at the last stored position.
-                () = late(stop) => return Ok(()),
+                () = shutdown_deadline(stop) => return Ok(()),
             };
             let Err(trouble) = ended else { return Ok(()) };
             if metrics.progress() != before {
-                pause = FIRST_PAUSE;
-                setup_pause = SETUP_PAUSE;
+                backoff = MIN_BACKOFF;
+                setup_backoff = MIN_SETUP_BACKOFF;
                 has_worked = true;
             }
             metrics.failures.inc();
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
                 ConnectorError::Setup(_) => {
-                    setup_pause = (setup_pause * 2).min(LONGEST_SETUP_PAUSE);
-                    setup_pause / 2
+                    setup_backoff = (setup_backoff * 2).min(MAX_SETUP_BACKOFF);
+                    setup_backoff / 2
                 }
                 ConnectorError::Held { .. }
                 | ConnectorError::Lost(_)
                 | ConnectorError::Replaced(_)
                 | ConnectorError::Altered(_)
                 | ConnectorError::Later(_) => {
-                    pause = (pause * 2).min(LONGEST_PAUSE);
-                    pause / 2
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    backoff / 2
                 }
             };
-            tell(ConnectorEvent::Trouble(trouble.to_string()));
+            listener(ConnectorEvent::Trouble(trouble.to_string()));
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 () = tokio::time::sleep(wait) => {}
@@ -134,8 +134,8 @@ impl OutputConnector {
         let name = self.outline.name();
         let changes = match (self.outline.what(), &self.to) {
             (OutputContent::Changes(changes), _) => changes,
-            (OutputContent::Permissions { questions, most_rows }, OutputTarget::Postgres(address)) => {
-                let permissions = Permissions { name, questions, most_rows: *most_rows };
+            (OutputContent::Permissions { questions, max_rows }, OutputTarget::Postgres(address)) => {
+                let permissions = Permissions { name, questions, max_rows: *max_rows };
                 return permissions::follow(store, address, permissions, run).await;
             }
             (OutputContent::Permissions { .. }, OutputTarget::Hook { .. } | OutputTarget::Lines(_)) => {
@@ -168,17 +168,17 @@ impl OutputConnector {
 }
 
 /// Returns when the time limit after `stop` has passed.
-async fn late(stop: &CancellationToken) {
+async fn shutdown_deadline(stop: &CancellationToken) {
     stop.cancelled().await;
-    tokio::time::sleep(LAST_WRITES).await;
+    tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
 }
 
 /// The position of the output `name` in the target; `None` if it never wrote anything.
 pub async fn reached(name: &str, to: &OutputTarget) -> Result<Option<OutputPosition>, ConnectorError> {
     match to {
         OutputTarget::Postgres(address) => Ok(postgres::reached(address, name).await?),
-        OutputTarget::Hook { position, .. } => Webhook::look(position),
-        OutputTarget::Lines(file) => JsonLinesFile::look(file),
+        OutputTarget::Hook { position, .. } => Webhook::read_position(position),
+        OutputTarget::Lines(file) => JsonLinesFile::read_position(file),
     }
 }
 

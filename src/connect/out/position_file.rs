@@ -30,12 +30,12 @@ pub(super) fn beside(path: &Path, ending: &str) -> PathBuf {
 /// Converts an error with the file at `path`.
 pub(super) fn unusable(path: &Path) -> impl Fn(io::Error) -> ConnectorError + '_ {
     move |error| {
-        let said = format!("cannot use {}: {error}", path.display());
+        let message = format!("cannot use {}: {error}", path.display());
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::Interrupted | io::ErrorKind::QuotaExceeded => {
-                ConnectorError::Later(said)
+                ConnectorError::Later(message)
             }
-            _ => ConnectorError::Setup(said),
+            _ => ConnectorError::Setup(message),
         }
     }
 }
@@ -57,7 +57,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Connec
 
 impl PositionFile {
     /// Locks the file, which need not exist yet, and reads it.
-    pub(super) fn take<T: DeserializeOwned>(path: &Path) -> Result<(Self, Option<T>), ConnectorError> {
+    pub(super) fn lock<T: DeserializeOwned>(path: &Path) -> Result<(Self, Option<T>), ConnectorError> {
         let lock = beside(path, ".lock");
         let mut options = OpenOptions::new();
         let opened = options.write(true).create(true).truncate(false).mode(OWNER_ONLY).open(&lock);
@@ -88,14 +88,14 @@ mod tests {
     fn a_place_is_kept_by_one_process_at_a_time() {
         let folder = tempfile::tempdir().expect("there is room");
         let path = folder.path().join("search.position");
-        let (keep, nothing) = PositionFile::take::<u32>(&path).expect("free");
+        let (keep, nothing) = PositionFile::lock::<u32>(&path).expect("free");
         assert_eq!(nothing, None);
         keep.put(&7).expect("writable");
-        assert!(matches!(PositionFile::take::<u32>(&path), Err(ConnectorError::Later(_))));
+        assert!(matches!(PositionFile::lock::<u32>(&path), Err(ConnectorError::Later(_))));
         assert_eq!(read::<u32>(&path), Ok(Some(7)));
         drop(keep);
-        assert_eq!(PositionFile::take::<u32>(&path).expect("free again").1, Some(7));
+        assert_eq!(PositionFile::lock::<u32>(&path).expect("free again").1, Some(7));
         fs::write(&path, "x").expect("writable");
-        assert!(matches!(PositionFile::take::<u32>(&path), Err(ConnectorError::Setup(_))));
+        assert!(matches!(PositionFile::lock::<u32>(&path), Err(ConnectorError::Setup(_))));
     }
 }

@@ -17,7 +17,7 @@ use crate::postgres::{Address, OutputPosition, PositionTable, Values};
 const TABLE: &str = "relationships";
 
 pub(super) struct PostgresRows {
-    home: PositionTable,
+    position_table: PositionTable,
     changes: RelationshipSelection,
     /// The statements for all relations, if the file has none.
     own: Statements,
@@ -36,25 +36,25 @@ impl PostgresRows {
         name: &str,
         changes: &RelationshipSelection,
     ) -> Result<Self, ConnectorError> {
-        let home = PositionTable::take(address, name).await?;
-        home.is_for(|settings| settings != permissions::SETTINGS)?;
-        let own = own(&home.name(TABLE));
-        Ok(Self { home, changes: changes.clone(), own, next: None, is_partial: false })
+        let position_table = PositionTable::lock(address, name).await?;
+        position_table.is_for(|settings| settings != permissions::SETTINGS)?;
+        let own = own(&position_table.name(TABLE));
+        Ok(Self { position_table, changes: changes.clone(), own, next: None, is_partial: false })
     }
 
     pub(super) async fn leave(self) {
-        self.home.leave().await;
+        self.position_table.release().await;
     }
 
     async fn clear(&mut self) -> Result<(), ConnectorError> {
         if self.changes.statements.is_empty() {
-            let table = self.home.name(TABLE);
-            self.home.define(&create(&table)).await?;
-            self.home.run(&self.own.clear.sql, &[Values::new()]).await?;
+            let table = self.position_table.name(TABLE);
+            self.position_table.define(&create(&table)).await?;
+            self.position_table.run(&self.own.clear.sql, &[Values::new()]).await?;
             return Ok(());
         }
         for statements in self.changes.statements.values() {
-            self.home.run(&statements.clear.sql, &[Values::new()]).await?;
+            self.position_table.run(&statements.clear.sql, &[Values::new()]).await?;
         }
         Ok(())
     }
@@ -71,7 +71,7 @@ impl PostgresRows {
             };
             let statement = match update.operation() {
                 Operation::Create | Operation::Touch => {
-                    judge(&statements.touch, relationship)?;
+                    validate_qualifiers(&statements.touch, relationship)?;
                     &statements.touch
                 }
                 Operation::Delete => &statements.delete,
@@ -88,7 +88,7 @@ impl PostgresRows {
             }
         }
         for (statement, values) in runs {
-            self.home.run(&statement.sql, &values).await?;
+            self.position_table.run(&statement.sql, &values).await?;
         }
         Ok(())
     }
@@ -96,11 +96,11 @@ impl PostgresRows {
 
 impl Target for PostgresRows {
     fn reached(&self) -> Option<&OutputPosition> {
-        self.home.reached()
+        self.position_table.reached()
     }
 
-    async fn take(&mut self, told: TargetEvent) -> Result<(), ConnectorError> {
-        match told {
+    async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
+        match event {
             TargetEvent::Begin => {
                 self.is_partial = true;
                 self.clear().await?;
@@ -126,9 +126,9 @@ impl Target for PostgresRows {
         if self.is_partial {
             return Ok(());
         }
-        let last = self.next.take().or_else(|| self.home.reached().map(|reached| reached.zookie.clone()));
+        let last = self.next.take().or_else(|| self.position_table.reached().map(|reached| reached.zookie.clone()));
         let Some(zookie) = last else { return Ok(()) };
-        self.home.commit(OutputPosition { zookie, settings: self.changes.settings(), age }).await
+        self.position_table.commit(OutputPosition { zookie, settings: self.changes.settings(), age }).await
     }
 }
 
@@ -143,7 +143,7 @@ fn unknown(relationship: &Relationship) -> ConnectorError {
 }
 
 /// Rejects a relationship with a caveat or an expiration if its row would lack them.
-fn judge(touch: &StatementTemplate, relationship: &Relationship) -> Result<(), ConnectorError> {
+fn validate_qualifiers(touch: &StatementTemplate, relationship: &Relationship) -> Result<(), ConnectorError> {
     let limits = [
         (relationship.optional_caveat.is_some(), Field::Caveat, "a caveat", "{caveat}"),
         (relationship.optional_expires_at.is_some(), Field::ExpiresAt, "an end", "{expires_at}"),

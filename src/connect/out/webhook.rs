@@ -25,12 +25,12 @@ use crate::postgres::OutputPosition;
 
 const OWNER_ONLY: u32 = 0o600;
 /// The most updates in one event, and the bytes after which a delivery gets no further event.
-const EVENT_UPDATES: usize = 500;
+const MAX_EVENT_UPDATES: usize = 500;
 const DELIVERY_BYTES: usize = 256 << 10;
 /// The longest delay that a receiver may request.
-const LONGEST_WAIT: Duration = Duration::from_secs(300);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// The prefix of a secret in base64.
-const ENCODED: &str = "whsec_";
+const BASE64_PREFIX: &str = "whsec_";
 
 /// Signs deliveries as specified by standardwebhooks.com.
 #[derive(Clone)]
@@ -47,7 +47,7 @@ impl Secret {
     /// Parses a text, or `whsec_` and bytes in base64. `None` if the secret is too short or not valid base64.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
-        let decoded = text.strip_prefix(ENCODED).map(|encoded| STANDARD.decode(encoded).ok());
+        let decoded = text.strip_prefix(BASE64_PREFIX).map(|encoded| STANDARD.decode(encoded).ok());
         let bytes = decoded.unwrap_or_else(|| Some(text.as_bytes().to_vec()))?;
         (bytes.len() >= 16).then(|| Self(hmac::Key::new(hmac::HMAC_SHA256, &bytes)))
     }
@@ -85,7 +85,7 @@ pub(super) struct Webhook<'m> {
     name: String,
     secret: Secret,
     client: WebhookClient,
-    keep: PositionFile,
+    position_file: PositionFile,
     queue: Journal,
     queue_path: PathBuf,
     settings: String,
@@ -111,9 +111,10 @@ impl<'m> Webhook<'m> {
     pub(super) fn open(opening: WebhookOptions<'_>, metrics: &'m Metrics) -> Result<Self, ConnectorError> {
         let WebhookOptions { name, url, proxy, secret, position, show, settings } = opening;
         let client = WebhookClient::new(url, proxy).map_err(ConnectorError::Setup)?;
-        let (keep, record) = PositionFile::take::<Record>(position)?;
+        let (position_file, record) = PositionFile::lock::<Record>(position)?;
         let queue_path = beside(position, ".queue");
-        let mut queue = Journal::open(&queue_path, OWNER_ONLY, show, EVENT_UPDATES).map_err(unusable(&queue_path))?;
+        let mut queue =
+            Journal::open(&queue_path, OWNER_ONLY, show, MAX_EVENT_UPDATES).map_err(unusable(&queue_path))?;
         // Removes later events: they are received again.
         queue.cut(record.as_ref().map_or(0, |record| record.queue.length)).map_err(unusable(&queue_path))?;
         let reached = record.as_ref().map(|record| OutputPosition {
@@ -127,7 +128,7 @@ impl<'m> Webhook<'m> {
             name,
             secret,
             client,
-            keep,
+            position_file,
             queue,
             queue_path,
             settings,
@@ -140,7 +141,7 @@ impl<'m> Webhook<'m> {
     }
 
     /// The position of the webhook with this file, without locking it.
-    pub(super) fn look(position: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
+    pub(super) fn read_position(position: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
         let record = position_file::read::<Record>(position)?;
         let reached = |Record { settings, zookie, current_at, .. }| OutputPosition {
             zookie,
@@ -167,7 +168,7 @@ impl<'m> Webhook<'m> {
                 None => format!("{:032x}", rand::random::<u128>()),
             };
             record.sending = Some(PendingDelivery { id: id.clone(), end });
-            self.keep.put(&record)?;
+            self.position_file.put(&record)?;
             let body = format!("{{\"name\":\"{}\",\"events\":[{}]}}", self.name, events.join(","));
             self.send(&id, body.into()).await?;
             self.metrics.deliveries.inc();
@@ -196,7 +197,7 @@ impl<'m> Webhook<'m> {
             return Ok(());
         }
         if let Some(wait) = retry_after {
-            tokio::time::sleep(wait.min(LONGEST_WAIT)).await;
+            tokio::time::sleep(wait.min(MAX_RETRY_AFTER)).await;
         }
         let text = if text.is_empty() { text } else { format!(": {text}") };
         Err(ConnectorError::Later(format!("the webhook answered {status}{text}")))
@@ -208,15 +209,15 @@ impl Target for Webhook<'_> {
         self.reached.as_ref()
     }
 
-    async fn take(&mut self, told: TargetEvent) -> Result<(), ConnectorError> {
-        match &told {
+    async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
+        match &event {
             TargetEvent::Begin => self.is_partial = true,
             TargetEvent::There(_) => {}
             TargetEvent::Whole(zookie) => (self.is_partial, self.next) = (false, Some(zookie.clone())),
             TargetEvent::Changed(transaction) => self.next = Some(transaction.zookie.clone()),
             TargetEvent::Reached(zookie) => self.next = Some(zookie.clone()),
         }
-        self.queue.add(told).map_err(unusable(&self.queue_path))
+        self.queue.add(event).map_err(unusable(&self.queue_path))
     }
 
     async fn settle(&mut self, age: Option<Duration>) -> Result<(), ConnectorError> {
@@ -236,7 +237,7 @@ impl Target for Webhook<'_> {
         record.queue.length = 0;
         record.taken = 0;
         record.current_at = age.map(before).or(record.current_at);
-        self.keep.put(&record)?;
+        self.position_file.put(&record)?;
         self.queue.cut(0).map_err(unusable(&self.queue_path))?;
         let zookie = record.zookie.clone();
         let settings = record.settings.clone();

@@ -41,7 +41,7 @@ impl Address {
 
     /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
-        let error = |said: &str| AddressError(said.to_owned());
+        let error = |message: &str| AddressError(message.to_owned());
         let rest = scheme(text).ok_or_else(|| error(FORM))?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn what_is_unsafe_or_unknown_is_refused() {
-        for (text, said) in [
+        for (text, message) in [
             ("mysql://ada@h/db", "postgresql://user@host"),
             ("postgresql://ada:secret@h/db", "PGPASSWORD"),
             ("postgresql://h/db", "user is missing"),
@@ -148,7 +148,7 @@ mod tests {
             ("postgresql://a%zz@h/db", "%25"),
         ] {
             let error = Address::parse(text).expect_err(text).to_string();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
             assert!(!error.contains("secret"), "{error}");
         }
     }

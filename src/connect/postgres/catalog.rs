@@ -31,9 +31,9 @@ pub(super) struct SourceTable {
 }
 
 /// The oldest version with partitions in publications and a limit for slots.
-const OLDEST: u32 = 130_000;
+const MIN_SERVER_VERSION: u32 = 130_000;
 /// The first version that writes what replication needs as soon as there is a logical slot.
-const RAISES_WAL_LEVEL: u32 = 190_000;
+const AUTOMATIC_WAL_LEVEL_VERSION: u32 = 190_000;
 /// The columns of an index `i` that belong to its key, without those that it only includes.
 const KEY_COLUMNS: &str = "(i.indkey::int2[])[0:i.indnkeyatts - 1]";
 
@@ -48,14 +48,14 @@ pub(super) async fn setting(connection: &mut Connection, name: &str) -> Result<S
 }
 
 /// Checks whether the server can be followed at all. Returns notes about settings that may fill its disk.
-pub(super) async fn judge_server(connection: &mut Connection) -> Result<Vec<String>, PostgresError> {
+pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<String>, PostgresError> {
     let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
-    if version < OLDEST {
+    if version < MIN_SERVER_VERSION {
         return Err(PostgresError::Setup("PostgreSQL 13 or later is needed".to_owned()));
     }
     if !is_enough(&setting(connection, "wal_level").await?, version) {
-        let said = "the server does not support logical replication: set wal_level = logical, and restart it";
-        return Err(PostgresError::Setup(said.to_owned()));
+        let message = "the server does not support logical replication: set wal_level = logical, and restart it";
+        return Err(PostgresError::Setup(message.to_owned()));
     }
     let mut notes = Vec::new();
     if setting(connection, "max_slot_wal_keep_size").await? == "-1" {
@@ -70,7 +70,7 @@ pub(super) async fn judge_server(connection: &mut Connection) -> Result<Vec<Stri
 
 /// Whether a server of this version can have logical slots with this `wal_level`.
 fn is_enough(wal_level: &str, version: u32) -> bool {
-    wal_level == "logical" || wal_level == "replica" && version >= RAISES_WAL_LEVEL
+    wal_level == "logical" || wal_level == "replica" && version >= AUTOMATIC_WAL_LEVEL_VERSION
 }
 
 /// The table, if there is one.
@@ -95,9 +95,9 @@ pub(super) async fn describe(
         has_key: !key.is_empty(),
         generated: generated.iter().find(|row| text(row, 4) == "t").map(|row| text(row, 0)),
     };
-    identity.judge(name).map_err(PostgresError::Setup)?;
+    identity.validate(name).map_err(PostgresError::Setup)?;
     let is_partitioned = text(first, 3) == "p";
-    if is_partitioned && let Some(partition) = unidentified(connection, name, &key).await? {
+    if is_partitioned && let Some(partition) = partition_without_key(connection, name, &key).await? {
         let identity = if text(first, 2) == "d" { "DEFAULT" } else { "FULL" };
         return Err(PostgresError::Setup(format!(
             "the log would not say which row of the partition {partition} changes, since its REPLICA IDENTITY lacks a column \
@@ -194,7 +194,7 @@ struct RowIdentity<'t> {
 
 impl RowIdentity<'_> {
     /// Why `table` cannot be published without harm, and what to do.
-    fn judge(&self, table: &TableName) -> Result<(), String> {
+    fn validate(&self, table: &TableName) -> Result<(), String> {
         let alter = format!("ALTER TABLE {}", table_identifier(table));
         if let Some(column) = self.generated {
             return Err(format!(
@@ -236,7 +236,7 @@ impl RowIdentity<'_> {
 }
 
 /// A partition whose own identity lacks a column of `key`. Partitions do not inherit it from their table.
-async fn unidentified(
+async fn partition_without_key(
     connection: &mut Connection,
     table: &TableName,
     key: &[String],
@@ -260,7 +260,10 @@ async fn unidentified(
 }
 
 /// Says which mapped table is a partition of another one, if any is: its changes come as those of the whole table.
-pub(super) async fn nested(connection: &mut Connection, mapping: &Mapping) -> Result<Option<String>, PostgresError> {
+pub(super) async fn find_nested_partition(
+    connection: &mut Connection,
+    mapping: &Mapping,
+) -> Result<Option<String>, PostgresError> {
     let names = mapping.tables().iter().map(|table| {
         let name = &table.name;
         format!("({}, {})", literal(&name.schema), literal(&name.name))
@@ -281,7 +284,10 @@ pub(super) async fn nested(connection: &mut Connection, mapping: &Mapping) -> Re
 }
 
 /// Says why there is no table `name` to follow, and which one may be meant.
-pub(super) async fn absent(connection: &mut Connection, name: &TableName) -> Result<String, PostgresError> {
+pub(super) async fn explain_missing_table(
+    connection: &mut Connection,
+    name: &TableName,
+) -> Result<String, PostgresError> {
     let sql = format!(
         "SELECT n.nspname, c.relname, c.relkind FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
          WHERE lower(c.relname) = lower({}) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') \
@@ -343,7 +349,7 @@ impl SourceTable {
             if is_wanted { format!("t.{}", identifier(&column.name)) } else { "NULL".to_owned() }
         };
         let columns: Vec<String> = self.columns.iter().enumerate().map(column).chain(more.iter().cloned()).collect();
-        // Tables that inherit from this one are published separately, if at all; partitions belong to it.
+        // Child tables are published separately, if at all; partitions belong to their table.
         let only = if self.is_partitioned { "" } else { "ONLY " };
         format!("SELECT {} FROM {only}{} t{joins}", columns.join(", "), table_identifier(name))
     }
@@ -378,7 +384,7 @@ pub(super) async fn publish(
                 "ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', \
                  publish_via_partition_root = true)"
             ),
-            Some(true) if lacking(connection, &of, mapping).await?.is_none() => break,
+            Some(true) if unpublished_table(connection, &of, mapping).await?.is_none() => break,
             Some(true) => format!("ALTER PUBLICATION {name} SET TABLE {tables}"),
         };
         if !is_ours || attempt == 3 {
@@ -400,7 +406,11 @@ pub(super) async fn publish(
 }
 
 /// A mapped table that the publication lacks, or whose rows or columns it filters.
-async fn lacking(connection: &mut Connection, of: &str, mapping: &Mapping) -> Result<Option<TableName>, PostgresError> {
+async fn unpublished_table(
+    connection: &mut Connection,
+    of: &str,
+    mapping: &Mapping,
+) -> Result<Option<TableName>, PostgresError> {
     let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
     let limits = if version < 150_000 {
         "false"
@@ -436,11 +446,11 @@ mod tests {
             RowIdentity { has_key: true, has_primary_key: false, ..identity("i") },
             RowIdentity { has_key: true, has_primary_key: false, ..identity("f") },
         ] {
-            assert_eq!(identity.judge(&table), Ok(()));
+            assert_eq!(identity.validate(&table), Ok(()));
         }
         let keyless = |setting| RowIdentity { has_primary_key: false, ..identity(setting) };
         let bare = |setting| RowIdentity { has_unique_index: false, ..keyless(setting) };
-        for (identity, said) in [
+        for (identity, message) in [
             (RowIdentity { is_deferrable: true, ..identity("d") }, "is deferrable"),
             (keyless("d"), "REPLICA IDENTITY FULL"),
             (bare("d"), "published: add one"),
@@ -456,14 +466,14 @@ mod tests {
             (RowIdentity { is_logged: false, has_key: true, ..identity("d") }, "\"public\".\"staff\" SET LOGGED"),
             (RowIdentity { has_key: true, generated: Some("slug"), ..identity("d") }, "\"slug\""),
         ] {
-            let why = identity.judge(&table).expect_err(said);
-            assert!(why.contains(said), "{why}");
+            let why = identity.validate(&table).expect_err(message);
+            assert!(why.contains(message), "{why}");
         }
     }
 
     #[test]
     fn a_new_server_needs_no_setting() {
-        let judged = [("replica", 180_002), ("replica", 190_000), ("logical", 130_000), ("minimal", 190_000)];
-        assert_eq!(judged.map(|(level, version)| is_enough(level, version)), [false, true, true, false]);
+        let servers = [("replica", 180_002), ("replica", 190_000), ("logical", 130_000), ("minimal", 190_000)];
+        assert_eq!(servers.map(|(level, version)| is_enough(level, version)), [false, true, true, false]);
     }
 }

@@ -12,15 +12,15 @@ use super::pgoutput::{Lsn, Message, OldRow, Relation, decode};
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, Mapping, TableName};
 use crate::row::{Column, ColumnKind, ColumnValue, RowKey};
-use crate::row_relationships::{CALL_BYTES, CALL_ROWS, USUAL_ROWS};
+use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
 
 /// The most rows of a batch, and the most memory that they take: a larger transaction comes in parts.
-const BATCH_ROWS: usize = CALL_ROWS;
-const BATCH_BYTES: usize = 32 << 20;
+const MAX_BATCH_ROWS: usize = MAX_CALL_ROWS;
+const MAX_BATCH_BYTES: usize = 32 << 20;
 /// The most batches that wait. Nothing should be read until there are fewer.
-const WAITING: usize = 2;
+const MAX_QUEUED_BATCHES: usize = 2;
 /// The most rows of a transaction whose new keys are remembered.
-const MOVED: usize = 100_000;
+const MAX_MOVED_KEYS: usize = 100_000;
 /// The replication origin of our own transactions, which must not be read back.
 pub(super) const ORIGIN: &str = "quorate";
 
@@ -43,7 +43,7 @@ pub(super) struct FollowedTable {
 
 impl FollowedTables {
     /// The table that `relation` describes; `None` if it is not mapped.
-    fn of(&self, relation: &Relation) -> Option<&FollowedTable> {
+    fn find(&self, relation: &Relation) -> Option<&FollowedTable> {
         if !is_known_by_name() {
             return self.tables.get(&relation.id);
         }
@@ -112,7 +112,7 @@ impl BatchBuilder {
 
     /// Whether there is room to read more.
     pub(super) fn has_room(&self) -> bool {
-        self.ready.len() < WAITING
+        self.ready.len() < MAX_QUEUED_BATCHES
     }
 
     /// Whether everything read was taken as batches.
@@ -177,7 +177,8 @@ impl BatchBuilder {
         let last = self.ready.back_mut().filter(|last| last.end.is_some() && last.emptied.is_none());
         // A batch must fit into one call: a part of it would be a state that the source never had.
         let fits = |last: &&mut Batch| {
-            last.changes.len() + changes.len() <= USUAL_ROWS && last.changes.bytes() + changes.bytes() <= CALL_BYTES
+            last.changes.len() + changes.len() <= PREFERRED_CALL_ROWS
+                && last.changes.bytes() + changes.bytes() <= MAX_CALL_BYTES
         };
         if let Some(last) = last.filter(fits) {
             last.changes.append(changes);
@@ -191,7 +192,7 @@ impl BatchBuilder {
     /// The table as mapped from now on; `None` if it is not mapped.
     fn table(&self, relation: &Relation) -> Result<Option<Table>, PostgresError> {
         let Relation { identity, columns, .. } = relation;
-        let Some(FollowedTable { name, key: wanted }) = self.followed.of(relation) else { return Ok(None) };
+        let Some(FollowedTable { name, key: wanted }) = self.followed.find(relation) else { return Ok(None) };
         let mapped = self.mapping.tables().iter().find(|table| table.name == *name);
         let mapped = mapped.ok_or(PostgresError::Protocol("a table is followed that is not mapped"))?;
         let kind = |type_id: u32| self.followed.kinds.get(&type_id).copied().unwrap_or_else(|| kind_of(type_id));
@@ -263,7 +264,8 @@ impl BatchBuilder {
 
     /// Makes a batch of the changes so far if the transaction is too large for one.
     fn part(&mut self) {
-        let is_full = |open: &&mut Transaction| open.changes.len() > BATCH_ROWS || open.changes.memory() > BATCH_BYTES;
+        let is_full =
+            |open: &&mut Transaction| open.changes.len() > MAX_BATCH_ROWS || open.changes.memory() > MAX_BATCH_BYTES;
         if let Some(open) = self.open.as_mut().filter(is_full) {
             let changes = std::mem::take(&mut open.changes);
             let time = open.time;
@@ -273,10 +275,10 @@ impl BatchBuilder {
 }
 
 impl Transaction {
-    /// A row leaves its key. If that is deferrable, another row may have got it before, and is still there: an identity of
-    /// all columns does not say which one left.
+    /// A row gives up its key. If the key is deferrable, another row may have taken it earlier and still have it: an
+    /// identity of all columns does not say which row gave it up.
     fn leave(&mut self, table: &TableName, key: RowKey) -> Result<(), PostgresError> {
-        let is_unclear = || self.moved.len() > MOVED || self.moved.contains(&(table.clone(), key.clone()));
+        let is_unclear = || self.moved.len() > MAX_MOVED_KEYS || self.moved.contains(&(table.clone(), key.clone()));
         if !self.moved.is_empty() && is_unclear() {
             return Err(PostgresError::Altered(format!("rows of {table} changed their keys, perhaps with each other")));
         }
@@ -294,7 +296,8 @@ impl Table {
     fn key(&self, values: &[ColumnValue]) -> Result<RowKey, PostgresError> {
         let parts =
             self.key.iter().map(|at| values.get(*at).and_then(ColumnValue::text)).collect::<Option<Vec<&str>>>();
-        // Partitions have an identity of their own. One that lacks the key is explained before all rows are read again.
+        // Partitions have an identity of their own. An identity that lacks the key is explained before all rows are
+        // read again.
         let lost = || PostgresError::Altered(format!("a row of {} was changed without saying its key", self.name));
         Ok(RowKey::new(parts.ok_or_else(lost)?))
     }

@@ -2,10 +2,10 @@
 //! stream missed is right after one pass.
 //!
 //! Each table is compared from both sides, page by page: the rows of the cluster are looked for in the database, which
-//! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those that
-//! are missing; those that the first side has met need no second look. What seems to differ goes to the writer of
-//! the stream, which judges it again at its own position and repairs it there: see [`StreamJournal`]. So no repair brings
-//! back what the stream has just taken away.
+//! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those
+//! that are missing; those that the first side has met need no second look. What seems to differ goes to the writer of
+//! the stream, which compares the row again at its own position and repairs it there: see [`StreamJournal`]. So no
+//! repair brings back what the stream has just taken away.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -30,22 +30,22 @@ use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
 use crate::row_relationships::row_change;
 
-/// The rows of a page. Where rows look something up, the writer judges all of them, so that there are fewer.
+/// The rows of a page. Where rows look something up, the writer compares all of them, so pages are smaller.
 const PAGE_ROWS: usize = 2_000;
 const LINKED_PAGE_ROWS: usize = 1_000;
 /// The most keys that the cluster takes in one call.
-const KEYS_PER_CALL: usize = 1_000;
+const MAX_KEYS_PER_CALL: usize = 1_000;
 /// The most keys of a table that are remembered from the first side, eight bytes each. The cluster is asked for the others.
-const KNOWN_KEYS: usize = 4 << 20;
+const MAX_KNOWN_KEYS: usize = 4 << 20;
 /// The rows of one side that are read in a second: a million rows take less than ten minutes, and less than 2 % of a core.
 const ROWS_PER_SECOND: u32 = 4_000;
 /// The least time between the beginnings of two passes.
-const PASS: Duration = Duration::from_secs(5);
+const MIN_PASS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the server is asked how far its log is.
-const LOOK: Duration = Duration::from_secs(1);
+const LOG_END_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a page is read again that lacks a transaction, and the pause before.
-const ATTEMPTS: usize = 3;
-const PAUSE: Duration = Duration::from_millis(100);
+const PAGE_ATTEMPTS: usize = 3;
+const PAGE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
 
@@ -78,7 +78,7 @@ pub(super) struct RowComparison<'c, C> {
     pub(super) requests: ComparisonRequests,
     /// Whether rows are compared at all; otherwise, only the end of the server's log is read.
     pub(super) is_on: bool,
-    pub(super) tell: EventListener<'c>,
+    pub(super) listener: EventListener<'c>,
 }
 
 /// The way through one table.
@@ -99,7 +99,7 @@ struct KnownKeys {
 
 impl KnownKeys {
     fn add(&mut self, key: &str) {
-        if self.hashes.len() < KNOWN_KEYS {
+        if self.hashes.len() < MAX_KNOWN_KEYS {
             self.hashes.push(self.hasher.hash_one(key));
         }
     }
@@ -140,8 +140,8 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
             if self.is_on || !self.requests.is_idle() {
                 self.pass(&mut connection, &mut is_first).await;
             }
-            while since.elapsed() < PASS && self.requests.is_idle() {
-                tokio::time::sleep(LOOK).await;
+            while since.elapsed() < MIN_PASS_INTERVAL && self.requests.is_idle() {
+                tokio::time::sleep(LOG_END_INTERVAL).await;
                 if let Ok(open) = self.connected(&mut connection, &mut is_first).await
                     && let Ok(end) = log_end(open).await
                 {
@@ -169,7 +169,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         let mut postponed = Vec::new();
         loop {
             while let Some(request) = self.requests.take() {
-                (self.tell)(ConnectorEvent::Note(format!("comparing {}: {}", request.table, request.reason)));
+                (self.listener)(ConnectorEvent::Note(format!("comparing {}: {}", request.table, request.reason)));
                 let table = self.tables.iter().find(|table| *table.name() == request.table);
                 scans.extend(table.map(|table| TableScan { request: Some(request), ..regular(table) }));
             }
@@ -194,7 +194,8 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                 Err(error) => {
                     *connection = None;
                     if self.is_lasting(&error) {
-                        // Other tables must not wait for this one. A request returns when the pass is over.
+                        // Other tables must not wait for the table that failed. Its request is queued again when the
+                        // pass is over.
                         postponed.extend(scans.pop());
                         pass.lacks_tables = true;
                     }
@@ -210,12 +211,12 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
     /// Whether the same page will fail again until somebody changes something; says so. The reader of changes tells of
     /// connections that are lost.
     fn is_lasting(&self, error: &PageError) -> bool {
-        let said = match error {
+        let message = match error {
             PageError::Postgres(error) if !error.is_transient() => error.to_string(),
             PageError::Cluster(error) if !error.is_transient => error.to_string(),
             PageError::Postgres(_) | PageError::Cluster(_) | PageError::Over => return false,
         };
-        (self.tell)(ConnectorEvent::Note(format!("a table cannot be compared with the cluster: {said}")));
+        (self.listener)(ConnectorEvent::Note(format!("a table cannot be compared with the cluster: {message}")));
         true
     }
 
@@ -244,9 +245,9 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         scan: &mut TableScan<'_>,
         pass: &mut Pass,
     ) -> Result<(usize, bool), PageError> {
-        // The catalogue is read for each page: the key may be another one by now.
+        // The catalogue is read for each page: the table's key may have changed by now.
         let reader = PageReader::new(connection, self.tables, scan.table).await?;
-        let most = if scan.table.is_linked() { LINKED_PAGE_ROWS } else { PAGE_ROWS };
+        let max_rows = if scan.table.is_linked() { LINKED_PAGE_ROWS } else { PAGE_ROWS };
         match &mut scan.side {
             ScanSide::Cluster(cursor) => {
                 self.journal.begin();
@@ -254,14 +255,14 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                     source: self.tables.mapping().source().to_owned(),
                     table: scan.table.name().to_string(),
                     cursor: cursor.clone(),
-                    limit: u32::try_from(most).unwrap_or(u32::MAX),
+                    limit: u32::try_from(max_rows).unwrap_or(u32::MAX),
                     ..wire::ReadSourceRowsRequest::default()
                 };
                 let page = self.cluster.rows(request).await?;
                 let rows = page.rows.len();
                 page.rows.iter().for_each(|row| scan.known.add(&row.key));
                 let stored = page.rows.into_iter().map(|row| (RowKey::stored(&row.key), Some(row))).collect();
-                self.judge(connection, &reader, stored, pass).await?;
+                self.compare_rows(connection, &reader, stored, pass).await?;
                 pass.rows += rows as u64;
                 scan.side = if page.cursor.is_empty() {
                     scan.known.sort();
@@ -277,7 +278,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                 if !missing.is_empty() {
                     self.journal.begin();
                     pass.rows += missing.len() as u64;
-                    self.judge(connection, &reader, missing, pass).await?;
+                    self.compare_rows(connection, &reader, missing, pass).await?;
                 }
                 let rows = keys.len();
                 let is_done = keys.len() < PAGE_ROWS;
@@ -297,7 +298,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         let mut missing = Vec::new();
         let keys = keys.iter().map(|key| RowKey::new(key.iter().map(String::as_str)));
         let unknown: Vec<RowKey> = keys.filter(|key| !known.contains(key.as_str())).collect();
-        for keys in unknown.chunks(KEYS_PER_CALL) {
+        for keys in unknown.chunks(MAX_KEYS_PER_CALL) {
             let request = wire::ReadSourceRowsRequest {
                 source: self.tables.mapping().source().to_owned(),
                 table: reader.name().to_string(),
@@ -312,7 +313,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
     }
 
     /// Reads these rows in the database, and has those repaired that differ from what is stored.
-    async fn judge(
+    async fn compare_rows(
         &self,
         connection: &mut Connection,
         reader: &PageReader<'_>,
@@ -330,12 +331,12 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         let page = loop {
             let page = reader.rows(connection, &keys, is_settled).await?;
             self.journal.note_server(page.end);
-            match self.journal.judge(&page.visible) {
+            match self.journal.page_state(&page.visible) {
                 PageState::Complete if !is_settled => break page,
                 _ if is_settled => break page,
-                PageState::Early if attempt < ATTEMPTS => {
+                PageState::Early if attempt < PAGE_ATTEMPTS => {
                     attempt += 1;
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(PAGE_RETRY_PAUSE).await;
                 }
                 // For now, only those rows count that no open transaction changes.
                 PageState::Complete | PageState::Early | PageState::Uncertain => is_settled = true,
@@ -343,7 +344,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         };
         let mut found = HashMap::new();
         for row in page.rows {
-            // The writer gives it the version of its own position.
+            // The writer gives the change the version of its own position.
             let (_, key, change) = reader.table().change(row, RowVersion::default())?;
             found.insert(key, change);
         }
@@ -382,7 +383,7 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
             Some(_) if table.is_linked() => true,
             Some(change) => {
                 let wanted = row_change(table.name(), key, change, &RowLookups::default());
-                RowMatch::of(&wanted, stored) != RowMatch::Same
+                RowMatch::compare(&wanted, stored) != RowMatch::Same
             }
         }
     }

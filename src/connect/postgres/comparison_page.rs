@@ -15,7 +15,7 @@ use super::tables::{Table, Tables};
 use crate::mapping::TableName;
 
 /// How long a page waits for somebody who alters its table.
-const LOCK_PATIENCE: &str = "5s";
+const LOCK_TIMEOUT: &str = "5s";
 
 /// A column of a key.
 struct KeyColumn {
@@ -145,12 +145,12 @@ impl<'t> PageReader<'t> {
         self.read(connection, &sql).await
     }
 
-    /// The keys of the `most` rows that follow the one with the key `after`.
+    /// The keys of the `max_rows` rows that follow the one with the key `after`.
     pub(super) async fn keys(
         &self,
         connection: &mut Connection,
         after: Option<&[String]>,
-        most: usize,
+        max_rows: usize,
     ) -> Result<Vec<Vec<String>>, PostgresError> {
         let names: Vec<String> = self.key.iter().map(|column| format!("t.{}", identifier(&column.name))).collect();
         let names = names.join(", ");
@@ -161,7 +161,7 @@ impl<'t> PageReader<'t> {
             let values: Vec<String> = self.key.iter().map(|column| value(column, key)).collect();
             format!(" WHERE ({names}) > ({})", values.join(", "))
         });
-        let sql = format!("SELECT {names} FROM {}{later} ORDER BY {names} LIMIT {most}", self.from);
+        let sql = format!("SELECT {names} FROM {}{later} ORDER BY {names} LIMIT {max_rows}", self.from);
         let to_key = |row: Row| {
             let mut key = vec![String::new(); self.key.len()];
             for (column, value) in self.key.iter().zip(row) {
@@ -173,10 +173,10 @@ impl<'t> PageReader<'t> {
     }
 
     async fn read(&self, connection: &mut Connection, sql: &str) -> Result<Page, PostgresError> {
-        // Each statement has a snapshot of its own. What the second one sees, the third one sees, too.
+        // Each statement has a snapshot of its own. The third statement sees all that the second statement sees.
         let sql = format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL row_security = off; \
-             SET LOCAL lock_timeout = '{LOCK_PATIENCE}'; SELECT {} FROM {} LIMIT 0; SELECT pg_current_snapshot(); {sql}; \
+             SET LOCAL lock_timeout = '{LOCK_TIMEOUT}'; SELECT {} FROM {} LIMIT 0; SELECT pg_current_snapshot(); {sql}; \
              SELECT pg_current_wal_insert_lsn(); COMMIT",
             identifier(&self.key[0].name),
             self.from

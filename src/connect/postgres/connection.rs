@@ -18,8 +18,8 @@ use super::scram::Scram;
 use crate::tls::{CA_HINT, TlsMode};
 
 /// PostgreSQL's own limit of a message.
-const MAX_MESSAGE: usize = 1 << 30;
-const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
+const MAX_MESSAGE_BYTES: usize = 1 << 30;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of one read, and of the buffer kept between messages.
 const READ_BYTES: usize = 128 << 10;
 
@@ -49,7 +49,7 @@ impl Connection {
     /// Connects to `address`, as a replication connection if `replicates`.
     pub(super) async fn open(address: &Address, replicates: bool) -> Result<Self, PostgresError> {
         let name = address.to_string();
-        let made = tokio::time::timeout(CONNECT_PATIENCE, stream(address)).await;
+        let made = tokio::time::timeout(CONNECT_TIMEOUT, stream(address)).await;
         let made = made.unwrap_or_else(|_| Err(ConnectError::Io(io::ErrorKind::TimedOut.into())));
         let stream = made.map_err(|trouble| match trouble {
             ConnectError::Io(error) => PostgresError::Connection { address: name.clone(), error },
@@ -57,7 +57,7 @@ impl Connection {
         })?;
         let mut connection = Self { stream, address: name, read: Vec::new(), taken: 0 };
         let login = connection.log_in(address, replicates);
-        match tokio::time::timeout(CONNECT_PATIENCE, login).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
             Ok(done) => done.map_err(|error| match error {
                 PostgresError::Refused { code, message, .. } if lacks_replication(&code, &message) => {
                     let hint = format!("run as an administrator: ALTER ROLE {} REPLICATION", identifier(&address.user));
@@ -173,7 +173,7 @@ impl Connection {
         let rest = &self.read[self.taken..];
         let [tag, a, b, c, d, after @ ..] = rest else { return Ok(None) };
         let bytes = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
-        if !(4..=MAX_MESSAGE).contains(&bytes) {
+        if !(4..=MAX_MESSAGE_BYTES).contains(&bytes) {
             return Err(PostgresError::Protocol("a message has an impossible length"));
         }
         let Some(body) = after.get(..bytes - 4) else { return Ok(None) };
@@ -235,7 +235,7 @@ impl Connection {
 
     /// Lifts the limits that the server's or the user's settings put on the time of a transaction: reading a large table
     /// takes long. Each version of the server has other ones.
-    pub(super) async fn end_limits(&mut self) -> Result<(), PostgresError> {
+    pub(super) async fn disable_timeouts(&mut self) -> Result<(), PostgresError> {
         let sql = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('transaction_timeout', \
                    'idle_in_transaction_session_timeout', 'idle_session_timeout')";
         self.query(sql).await.map(drop)

@@ -11,7 +11,7 @@ use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
-use super::catalog::{ServerObjects, judge_server, publish};
+use super::catalog::{ServerObjects, publish, validate_server};
 use super::change_batches::BatchBuilder;
 use super::comparison::RowComparison;
 use super::connection::Connection;
@@ -31,7 +31,7 @@ use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
-use crate::retry::{AttemptProgress, Connector, persist};
+use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::{SourceClaim, SourceLease};
 use crate::source_registration::{reason_text, register_again, relations};
 
@@ -40,11 +40,11 @@ impl PostgresConnector {
     pub async fn follow<C: ConnectorApi>(
         self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
-        let again = self.reconcile.then(|| "--reconcile was given".to_owned());
-        persist(self, again, cluster, tell, stop).await
+        let reload_reason = self.reconcile.then(|| "--reconcile was given".to_owned());
+        follow_with_retries(self, reload_reason, cluster, listener, stop).await
     }
 }
 
@@ -56,53 +56,53 @@ impl Connector for PostgresConnector {
     async fn attempt<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
-        again: Option<&str>,
+        reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         let prepared = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            prepared = PreparedDatabase::make(self, cluster, tell, &mut progress.is_registered) => prepared?,
+            prepared = PreparedDatabase::make(self, cluster, listener, &mut progress.is_registered) => prepared?,
         };
-        let (mut hold, followed, start) = prepared.open(self, cluster, again).await?;
+        let (mut lease, followed, start) = prepared.open(self, cluster, reload_reason).await?;
         let PreparedDatabase { tables, names, server, .. } = &prepared;
         let followed = &followed;
         let are_all_stored = CancellationToken::new();
-        let (sender, load) = match start {
-            StartPosition::Continue { place, is_sweeping } => {
-                followed.resume(place.catalog);
+        let (ingester, load) = match start {
+            StartPosition::Continue { position, is_sweeping } => {
+                followed.resume(position.catalog);
                 let database = Database::new(tables, followed, server.end);
-                let mut sender = DatabaseIngester::new(hold, place, database, tell, self.confirmed);
-                sender.sweeping = is_sweeping.then(SweepProgress::default);
-                sender.learn().await?;
-                sender.source.is_whole = true;
+                let mut ingester = DatabaseIngester::new(lease, position, database, listener, self.confirmed);
+                ingester.sweeping = is_sweeping.then(SweepProgress::default);
+                ingester.learn().await?;
+                ingester.source.is_whole = true;
                 are_all_stored.cancel();
-                (sender, None)
+                (ingester, None)
             }
             StartPosition::Snapshot(reason) => {
-                tell(ConnectorEvent::Reading { reason });
+                listener(ConnectorEvent::Reading { reason });
                 let snapshot = replication_slot::create(&self.address, &names.slot);
-                let snapshot = wait_for_slot(snapshot, &self.address, &mut hold, tell).await?;
-                let place = DatabasePosition { lsn: snapshot.start, snapshot: snapshot.start, ..Default::default() };
+                let snapshot = wait_for_slot(snapshot, &self.address, &mut lease, listener).await?;
+                let position = DatabasePosition { lsn: snapshot.start, snapshot: snapshot.start, ..Default::default() };
                 let load = InitialLoad::begin(snapshot, tables).await?;
                 let mut database = Database::new(tables, followed, 0);
-                database.overtaken = OvertakenRows::of(tables, are_all_stored.clone());
-                let mut sender = DatabaseIngester::new(hold, place, database, tell, self.confirmed);
-                sender.hold.begin_reconcile(place.to_bytes()).await?;
-                (sender, Some(load))
+                database.overtaken = OvertakenRows::new(tables, are_all_stored.clone());
+                let mut ingester = DatabaseIngester::new(lease, position, database, listener, self.confirmed);
+                ingester.lease.begin_reconcile(position.to_bytes()).await?;
+                (ingester, Some(load))
             }
         };
 
         let mut connection = Connection::open(&self.address, true).await?;
-        replication_slot::start(&mut connection, &names.slot, &names.publication, sender.place.lsn).await?;
+        replication_slot::start(&mut connection, &names.slot, &names.publication, ingester.position.lsn).await?;
         if load.is_none() {
-            tell(ConnectorEvent::Following { from: lsn_text(sender.place.lsn) });
+            listener(ConnectorEvent::Following { from: lsn_text(ingester.position.lsn) });
         }
         let until = self.once.then_some(server.end);
-        let feed = BatchBuilder::new(tables.mapping().clone(), tables.followed());
+        let builder = BatchBuilder::new(tables.mapping().clone(), tables.followed());
         let (load, rows) = load.unzip();
-        let journal = sender.source.journal.clone();
+        let journal = ingester.source.journal.clone();
         let comparison = RowComparison {
             address: &self.address,
             tables,
@@ -110,30 +110,30 @@ impl Connector for PostgresConnector {
             journal: journal.clone(),
             requests: followed.requests().clone(),
             is_on: self.compares && !self.once,
-            tell,
+            listener,
         };
         let comparison = async {
             are_all_stored.cancelled().await;
             comparison.run().await
         };
-        let stream = Replication::new(connection, feed, journal, sender.place.lsn, until).with_rows(rows);
+        let stream = Replication::new(connection, builder, journal, ingester.position.lsn, until).with_rows(rows);
         let ended = tokio::select! {
-            sender = stream.run(sender, stop) => sender,
-            error = read(load, tables, tell) => Err(error.into()),
+            ingester = stream.run(ingester, stop) => ingester,
+            error = read(load, tables, listener) => Err(error.into()),
             never = comparison => match never {},
             altered = followed.altered(&self.address, tables, names) => Err(altered.into()),
         };
         progress.has_all = are_all_stored.is_cancelled();
         progress.follows = are_all_stored.is_cancelled();
-        ended?.hold.release().await;
+        ended?.lease.release().await;
         Ok(())
     }
 }
 
 /// Reads all rows, if they are to be read. Returns only if that fails.
-async fn read(load: Option<InitialLoad>, tables: &Tables, tell: EventListener<'_>) -> PostgresError {
+async fn read(load: Option<InitialLoad>, tables: &Tables, listener: EventListener<'_>) -> PostgresError {
     if let Some(load) = load
-        && let Err(error) = load.read(tables, tell).await
+        && let Err(error) = load.read(tables, listener).await
     {
         return error;
     }
@@ -181,7 +181,7 @@ pub(super) struct PreparedDatabase {
 /// How to continue a source.
 pub(super) enum StartPosition {
     /// With the changes after this position.
-    Continue { place: DatabasePosition, is_sweeping: bool },
+    Continue { position: DatabasePosition, is_sweeping: bool },
     /// By reading all rows, for this reason.
     Snapshot(String),
 }
@@ -197,13 +197,13 @@ impl PreparedDatabase {
     pub(super) async fn make<C: ConnectorApi>(
         job: &PostgresConnector,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         is_registered: &mut bool,
     ) -> Result<Self, ConnectorError> {
         let source = job.mapping.source();
         let sources = register_again(cluster, &job.mapping, is_registered).await?;
         let mut connection = Connection::open(&job.address, true).await?;
-        judge_server(&mut connection).await?.into_iter().for_each(|note| tell(ConnectorEvent::Note(note)));
+        validate_server(&mut connection).await?.into_iter().for_each(|note| listener(ConnectorEvent::Note(note)));
         let tables = Tables::read(&mut connection, &job.mapping).await?;
         let server = replication_slot::identify(&mut connection).await?;
         let name = own_name(source, &server.system, &job.address.database, &sources);
@@ -224,7 +224,7 @@ impl PreparedDatabase {
         let database = &job.address.database;
         let name = format!("postgresql {system}/{timeline}/{database}/{}", self.names.slot);
         let Some(known) = self.known.as_ref().filter(|known| known.lineage.starts_with(&name)) else { return name };
-        let was_put_back = DatabasePosition::read(&known.position).is_some_and(|place| place.lsn > *end);
+        let was_put_back = DatabasePosition::read(&known.position).is_some_and(|position| position.lsn > *end);
         if was_put_back {
             format!("{name} put back to {}", super::pgoutput::lsn_text(*end))
         } else {
@@ -232,26 +232,26 @@ impl PreparedDatabase {
         }
     }
 
-    /// Opens the source, and publishes its tables. `again` is the reason to read all rows, if known.
+    /// Opens the source, and publishes its tables. `reload_reason` is the reason to read all rows, if known.
     pub(super) async fn open<'c, C: ConnectorApi>(
         &self,
         job: &PostgresConnector,
         cluster: &'c C,
-        again: Option<&str>,
+        reload_reason: Option<&str>,
     ) -> Result<(SourceLease<'c, C>, DdlDetector, StartPosition), ConnectorError> {
         let relations = relations(&job.mapping);
         let opened = SourceLease::open(cluster, &job.claim, self.tables.digest(), self.lineage(job), relations).await;
-        let (hold, opened) = opened?;
+        let (lease, opened) = opened?;
         // What is published can be altered at any time.
         let mut connection = Connection::open(&job.address, false).await?;
         publish(&mut connection, &self.names, &job.mapping).await?;
         let followed = DdlDetector::read(&mut connection, &self.tables, &self.names.publication).await?;
         connection.close().await;
-        let start = self.start(again, &opened, &followed);
-        Ok((hold, followed, start))
+        let start = self.start(reload_reason, &opened, &followed);
+        Ok((lease, followed, start))
     }
 
-    fn start(&self, again: Option<&str>, opened: &wire::SourceOpened, followed: &DdlDetector) -> StartPosition {
+    fn start(&self, reload_reason: Option<&str>, opened: &wire::SourceOpened, followed: &DdlDetector) -> StartPosition {
         let snapshot = |reason: &str| StartPosition::Snapshot(reason.to_owned());
         match opened.phase() {
             wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending => {
@@ -260,18 +260,20 @@ impl PreparedDatabase {
             }
             wire::ReconcilePhase::Unspecified | wire::ReconcilePhase::None | wire::ReconcilePhase::Sweeping => {}
         }
-        let Some(place) = DatabasePosition::read(&opened.position) else {
+        let Some(position) = DatabasePosition::read(&opened.position) else {
             return snapshot("the cluster has no position for it");
         };
         match &self.slot {
-            _ if again.is_some() => snapshot(again.unwrap_or_default()),
-            _ if !followed.has_tables_of(place.catalog) => snapshot("mapped tables were replaced by others"),
+            _ if reload_reason.is_some() => snapshot(reload_reason.unwrap_or_default()),
+            _ if !followed.has_tables_of(position.catalog) => snapshot("mapped tables were replaced by others"),
             None => snapshot("the replication slot no longer exists"),
             Some(slot) if !slot.is_usable => snapshot("the server has deleted changes that were not read"),
-            Some(slot) if slot.confirmed > place.lsn => {
+            Some(slot) if slot.confirmed > position.lsn => {
                 snapshot("another client has read changes from the replication slot")
             }
-            Some(_) => StartPosition::Continue { place, is_sweeping: opened.phase() == wire::ReconcilePhase::Sweeping },
+            Some(_) => {
+                StartPosition::Continue { position, is_sweeping: opened.phase() == wire::ReconcilePhase::Sweeping }
+            }
         }
     }
 }

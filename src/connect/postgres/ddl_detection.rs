@@ -24,8 +24,8 @@ use super::tables::Tables;
 use crate::mapping::TableName;
 
 /// How often the catalog is read; and the pause before it is read because the stream describes a table anew.
-const PAUSE: Duration = Duration::from_secs(10);
-const SOON: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const REDEFINITION_DELAY: Duration = Duration::from_millis(500);
 
 /// The kinds of entries about a table.
 const TABLE: &str = "table";
@@ -108,7 +108,7 @@ impl DdlDetector {
     }
 
     /// Reads the catalog again soon.
-    pub(super) fn look_soon(&self) {
+    pub(super) fn poll_soon(&self) {
         self.is_redefined.notify_one();
     }
 
@@ -117,12 +117,12 @@ impl DdlDetector {
     pub(super) async fn altered(&self, address: &Address, tables: &Tables, names: &ServerObjects) -> PostgresError {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(PAUSE) => {}
-                () = self.is_redefined.notified() => tokio::time::sleep(SOON).await,
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = self.is_redefined.notified() => tokio::time::sleep(REDEFINITION_DELAY).await,
             }
             // The reader of changes notices if the server does not respond.
             let Ok(mut connection) = Connection::open(address, false).await else { continue };
-            let looked = self.look(&mut connection, tables, names).await;
+            let looked = self.poll_catalog(&mut connection, tables, names).await;
             connection.close().await;
             if let Err(altered @ PostgresError::Altered(_)) = looked {
                 return altered;
@@ -130,7 +130,7 @@ impl DdlDetector {
         }
     }
 
-    async fn look(
+    async fn poll_catalog(
         &self,
         connection: &mut Connection,
         tables: &Tables,
@@ -148,12 +148,13 @@ impl DdlDetector {
         {
             return Err(PostgresError::Altered(format!("{name} was dropped")));
         }
-        let trouble = match judge(connection, tables, names).await {
+        let trouble = match validate_tables(connection, tables, names).await {
             Ok(()) => String::new(),
-            Err(PostgresError::Setup(said)) => self.renamed(&found).unwrap_or(said),
+            Err(PostgresError::Setup(message)) => self.renamed(&found).unwrap_or(message),
             Err(error) => return Err(error),
         };
-        // The publication may have been repaired just now. Rows that are compared from here on lack nothing of before.
+        // The publication may have been repaired just now. A comparison that begins now covers the changes that were
+        // missed before the repair.
         let found = entries(connection, &self.sql).await?;
         let changes = changes(&self.state().entries, &found);
         for (reason, numbers) in changes {
@@ -179,11 +180,15 @@ impl DdlDetector {
 }
 
 /// Checks the tables and the publication as at the start.
-async fn judge(connection: &mut Connection, tables: &Tables, names: &ServerObjects) -> Result<(), PostgresError> {
+async fn validate_tables(
+    connection: &mut Connection,
+    tables: &Tables,
+    names: &ServerObjects,
+) -> Result<(), PostgresError> {
     let found = Tables::read(connection, tables.mapping()).await.map_err(PostgresError::from)?;
-    if !found.are_those_of(tables) {
-        let said = "a mapped table was replaced by another one, or has another key or other columns";
-        return Err(PostgresError::Altered(said.to_owned()));
+    if !found.is_equivalent_to(tables) {
+        let message = "a mapped table was replaced by another one, or has another key or other columns";
+        return Err(PostgresError::Altered(message.to_owned()));
     }
     publish(connection, names, tables.mapping()).await
 }

@@ -83,25 +83,25 @@ impl Source for Database<'_> {
         self.tables.mapping().source()
     }
 
-    fn mark(&self, place: &DatabasePosition) -> PositionUpdate {
+    fn mark(&self, position: &DatabasePosition) -> PositionUpdate {
         let committed_at = self.time.map(|time| prost_types::Timestamp {
             seconds: time.div_euclid(1_000_000) + EPOCH_SECONDS,
             nanos: i32::try_from(time.rem_euclid(1_000_000) * 1_000).expect("below a thousand million"),
         });
         let progress = wire::SourceProgress {
-            position: lsn_text(place.lsn),
+            position: lsn_text(position.lsn),
             committed_at,
-            behind: self.server.saturating_sub(place.lsn),
+            behind: self.server.saturating_sub(position.lsn),
             trouble: self.followed.trouble(),
         };
-        let complete_to = if self.is_whole { place.lsn } else { 0 };
-        let position = DatabasePosition { catalog: self.followed.digest(), ..*place }.to_bytes();
+        let complete_to = if self.is_whole { position.lsn } else { 0 };
+        let bytes = DatabasePosition { catalog: self.followed.digest(), ..*position }.to_bytes();
         // Later changes commit here or after, and their versions are greater than their commits' positions.
-        PositionUpdate { position, complete_to, settled_below: place.lsn + 1, progress }
+        PositionUpdate { position: bytes, complete_to, settled_below: position.lsn + 1, progress }
     }
 
-    fn swept_at(&self, place: &DatabasePosition) -> u64 {
-        place.snapshot
+    fn swept_at(&self, position: &DatabasePosition) -> u64 {
+        position.snapshot
     }
 
     fn linked(&self) -> Vec<TableName> {
@@ -119,14 +119,14 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         if !self.source.is_whole && self.source.overtaken.are_stored() {
             self.source.is_whole = true;
             self.sweeping = Some(SweepProgress::default());
-            (self.tell)(ConnectorEvent::Following { from: lsn_text(self.place.lsn) });
+            (self.listener)(ConnectorEvent::Following { from: lsn_text(self.position.lsn) });
         }
     }
 
     pub(super) async fn work(&mut self, work: IngestStep) -> Result<(), ConnectorError> {
         self.source.server = self.source.journal.server().max(self.source.server);
         if let Some(ComparisonSummary { rows, repairs }) = self.source.journal.take_ended() {
-            let findings = &mut self.hold.findings;
+            let findings = &mut self.lease.findings;
             findings.compared_at = now();
             findings.compared_rows = rows;
             findings.differences = repairs.differences;
@@ -134,12 +134,12 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         match work {
             IngestStep::Batch(batch) => self.batch(batch).await?,
             IngestStep::Rows(rows) => self.rows(rows).await?,
-            IngestStep::Advance(end) => self.store(Vec::new(), self.place.at(end)).await?,
+            IngestStep::Advance(end) => self.store(Vec::new(), self.position.at(end)).await?,
             IngestStep::Sweep => self.sweep().await?,
             IngestStep::Retry => self.retry().await?,
             IngestStep::Repair(rows) => self.repair(rows).await?,
         }
-        self.tell_of_unapplied();
+        self.report_unapplied();
         Ok(())
     }
 
@@ -168,15 +168,15 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         let mut changes = self.source.overtaken.remember(changes);
         self.complete(&mut changes).await?;
         self.source.time = Some(time);
-        self.changes(changes, |place| end.map_or(place.next_step(), |end| place.at(end))).await?;
+        self.changes(changes, |position| end.map_or(position.next_step(), |end| position.at(end))).await?;
         if let Some((tables, version)) = emptied {
             for table in tables {
                 self.empty(&table, version).await?;
             }
         }
         if rows > 0 {
-            let behind = self.source.server.saturating_sub(self.place.lsn);
-            (self.tell)(ConnectorEvent::Stored { position: lsn_text(self.place.lsn), rows, behind });
+            let behind = self.source.server.saturating_sub(self.position.lsn);
+            (self.listener)(ConnectorEvent::Stored { position: lsn_text(self.position.lsn), rows, behind });
         }
         Ok(())
     }
@@ -187,17 +187,17 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         let SuspectRows { table, mut rows, removed, answer, .. } = suspects;
         self.source.journal.retain_unchanged(&table, &mut rows);
         // Newer than all that is stored, and older than all that follows; with room for rows that look these up.
-        let version = RowVersion { commit: self.place.lsn, part: u64::MAX / 2 };
+        let version = RowVersion { commit: self.position.lsn, part: u64::MAX / 2 };
         let state = |change: Option<Change>| change.map_or(State::Gone, |change| change.state);
         let rows = rows.into_iter().map(|(key, change)| (key, Change { version, state: state(change) })).collect();
         let mut found = self.differing(&table, rows).await?;
         let is_gone = |change: &Change| matches!(change.state, State::Gone);
         if self.sweeping.is_some() {
-            // What a reconcile did not find goes with it, or somebody has to confirm that.
+            // During a reconcile, the sweep removes the rows that are gone, if necessary after a confirmation.
             found.retain(|(_, _, change)| !is_gone(change));
         }
         let gone = found.iter().filter(|(_, _, change)| is_gone(change)).count() as u64;
-        let wire::SourceCounts { applied, parked, dead, retries, .. } = *self.hold.counts();
+        let wire::SourceCounts { applied, parked, dead, retries, .. } = *self.lease.counts();
         let all = applied + parked + dead + retries + removed;
         if gone > 0 && !may_remove_rows(removed + gone, all) {
             let gone = removed + gone;
@@ -207,14 +207,14 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         }
         let differences = found.iter().filter(|(found, ..)| *found == RowMatch::Different).count() as u64;
         if differences > 0 {
-            let said = format!("{table}: {differences} rows were not as in the database, and are repaired");
-            (self.tell)(ConnectorEvent::Note(said));
+            let message = format!("{table}: {differences} rows were not as in the database, and are repaired");
+            (self.listener)(ConnectorEvent::Note(message));
         }
         if !found.is_empty() {
             let changes = found.into_iter().map(|(_, key, change)| (table.clone(), key, change)).collect();
             self.changes(changes, Position::next_step).await?;
         }
-        // Nobody waits for it if the comparison has ended.
+        // Nobody waits for the result if the comparison has ended.
         let _ = answer.send(Repairs { differences, removed: gone });
         Ok(())
     }

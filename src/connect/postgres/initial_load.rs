@@ -19,12 +19,12 @@ use crate::change::{Change, RowVersion, State};
 use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::TableName;
 use crate::row::RowKey;
-use crate::row_relationships::USUAL_ROWS;
+use crate::row_relationships::PREFERRED_CALL_ROWS;
 
 /// How many parts of the rows are read ahead.
 const READ_AHEAD: usize = 2;
 /// The most rows whose changes are remembered. With more, the stream waits until a table is read.
-const OVERTAKEN: usize = 500_000;
+const MAX_OVERTAKEN_ROWS: usize = 500_000;
 
 type RowChange = (TableName, RowKey, Change);
 
@@ -55,19 +55,19 @@ impl InitialLoad {
     }
 
     /// Reads all rows.
-    pub(super) async fn read(mut self, tables: &Tables, tell: EventListener<'_>) -> Result<(), PostgresError> {
+    pub(super) async fn read(mut self, tables: &Tables, listener: EventListener<'_>) -> Result<(), PostgresError> {
         for table in tables.iter() {
             self.reader.ask(&table.select()).await?;
             let mut read = 0;
             loop {
                 let rows = self.next(table).await?;
                 read += rows.len() as u64;
-                let is_last = rows.len() < USUAL_ROWS;
+                let is_last = rows.len() < PREFERRED_CALL_ROWS;
                 if !rows.is_empty() {
-                    tell(ConnectorEvent::Read { table: table.name().to_string(), rows: read });
+                    listener(ConnectorEvent::Read { table: table.name().to_string(), rows: read });
                 }
                 if self.rows.send(SnapshotRows { table: table.name().clone(), rows, is_last }).await.is_err() {
-                    // Nobody stores them any more.
+                    // The receiver is gone, so nobody would store further rows.
                     return Ok(());
                 }
                 if is_last {
@@ -81,11 +81,11 @@ impl InitialLoad {
 
     /// The next rows of the query; fewer than usual at its end.
     async fn next(&mut self, table: &Table) -> Result<Vec<RowChange>, PostgresError> {
-        // Newer than all changes in the snapshot, and older than all that follow; with room for the times when a row gives
-        // something else because of another one.
+        // Newer than all changes in the snapshot, and older than all that follow; with room for further versions, when
+        // a lookup changes what a row gives.
         let version = RowVersion { commit: self.start, part: u64::MAX / 2 };
         let mut rows = Vec::new();
-        while rows.len() < USUAL_ROWS {
+        while rows.len() < PREFERRED_CALL_ROWS {
             match self.reader.row().await? {
                 Some(row) => rows.push(table.change(row, version)?),
                 None => break,
@@ -146,8 +146,8 @@ fn fill(change: &mut Change, before: &Change) {
 }
 
 impl OvertakenRows {
-    /// None so far, while the rows of `tables` are read. `are_all_stored` is cancelled at the end.
-    pub(super) fn of(tables: &Tables, are_all_stored: CancellationToken) -> Self {
+    /// Begins without overtaken rows, while the rows of `tables` are read. `are_all_stored` is cancelled at the end.
+    pub(super) fn new(tables: &Tables, are_all_stored: CancellationToken) -> Self {
         let looked_up = |table: &Table| (table.name().clone(), table.looked_up().cloned().collect());
         let looked_up = tables.iter().map(looked_up).collect();
         let tables = tables.iter().map(Table::name).cloned().collect();
@@ -166,7 +166,7 @@ impl OvertakenRows {
 
     /// Whether more changes can be remembered.
     pub(super) fn has_room(&self) -> bool {
-        self.rows.len() < OVERTAKEN
+        self.rows.len() < MAX_OVERTAKEN_ROWS
     }
 
     /// Remembers the rows that `changes` are of. Returns those that need not wait.

@@ -32,7 +32,7 @@ pub use address::Address;
 pub use connector::PostgresConnector;
 pub use error::PostgresError;
 pub(crate) use output_position::PositionTable;
-pub use output_position::{OutputPosition, judge, reached, schema_name};
+pub use output_position::{OutputPosition, reached, schema_name, validate_statements};
 pub use pgoutput::{Lsn, end_of_record, lsn_text, parse_lsn};
 pub use preview::{PreviewError, preview};
 pub use server_log::ServerLog;

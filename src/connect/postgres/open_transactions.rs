@@ -12,11 +12,11 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::source_lease::SourceLease;
 
 /// How often to look for what the server waits for.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The transaction for which a replication connection of this user waits. Whoever waits for a transaction has a lock on its
 /// number that is not granted.
-const BLOCKER: &str = "\
+const BLOCKER_QUERY: &str = "\
 SELECT holder.pid, active.usename, active.application_name, active.datname, to_char(active.xact_start, 'YYYY-MM-DD HH24:MI:SS'), \
 prepared.gid FROM pg_locks waiting JOIN pg_stat_activity sender ON sender.pid = waiting.pid \
 AND sender.backend_type = 'walsender' AND sender.usename = current_user \
@@ -29,27 +29,27 @@ WHERE waiting.locktype = 'transactionid' AND NOT waiting.granted LIMIT 1";
 pub(super) async fn wait_for_slot<C: ConnectorApi, S>(
     created: impl Future<Output = Result<S, PostgresError>>,
     address: &Address,
-    hold: &mut SourceLease<'_, C>,
-    tell: EventListener<'_>,
+    lease: &mut SourceLease<'_, C>,
+    listener: EventListener<'_>,
 ) -> Result<S, ConnectorError> {
     tokio::pin!(created);
     loop {
         tokio::select! {
             created = &mut created => return Ok(created?),
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        let said = blocker(address).await.unwrap_or_default();
-        if !said.is_empty() {
-            tell(ConnectorEvent::Note(said.clone()));
+        let message = blocker(address).await.unwrap_or_default();
+        if !message.is_empty() {
+            listener(ConnectorEvent::Note(message.clone()));
         }
-        hold.wait_for(said).await?;
+        lease.wait_for(message).await?;
     }
 }
 
 /// What the server waits for; empty if that is nothing.
 async fn blocker(address: &Address) -> Result<String, PostgresError> {
     let mut connection = Connection::open(address, false).await?;
-    let rows = connection.query(BLOCKER).await?;
+    let rows = connection.query(BLOCKER_QUERY).await?;
     connection.close().await;
     Ok(rows.first().map(explain).unwrap_or_default())
 }
@@ -82,9 +82,9 @@ mod tests {
     fn an_open_transaction_is_named_as_far_as_one_may_know_it() {
         let row = |texts: [Option<&str>; 6]| texts.map(|text| text.map(str::to_owned)).to_vec();
         let known = [Some("812"), Some("ada"), Some("psql"), Some("crm"), Some("2030-01-31 12:00:00"), None];
-        let said = explain(&row(known));
+        let message = explain(&row(known));
         for part in ["process 812 of ada in psql", "since 2030-01-31 12:00:00 UTC", "pg_terminate_backend(812)"] {
-            assert!(said.contains(part), "{said}");
+            assert!(message.contains(part), "{message}");
         }
         assert!(explain(&row([Some("812"), None, Some(""), None, None, None])).contains("that of process 812: "));
         let prepared = explain(&row([None, None, None, None, None, Some("a'b")]));

@@ -40,11 +40,11 @@ pub fn schema_name(name: &str) -> String {
 
 impl PositionTable {
     /// Locks the schema of the output `name`, and creates it if it is missing.
-    pub(crate) async fn take(address: &Address, name: &str) -> Result<Self, ConnectorError> {
+    pub(crate) async fn lock(address: &Address, name: &str) -> Result<Self, ConnectorError> {
         const TAKEN: &str = "another process writes there; this one takes over when it stops";
         let mut connection = Connection::open(address, false).await?;
         // The lock belongs to the session, which may have nothing to write for days.
-        connection.end_limits().await?;
+        connection.disable_timeouts().await?;
         let schema = schema_name(name);
         // A process that lost its network must not keep its lock for hours.
         for setting in ["tcp_keepalives_idle = 5", "tcp_keepalives_interval = 3", "tcp_keepalives_count = 3"] {
@@ -138,7 +138,7 @@ impl PositionTable {
     }
 
     /// Releases the schema, so that another process can continue at once.
-    pub(crate) async fn leave(self) {
+    pub(crate) async fn release(self) {
         self.connection.close().await;
     }
 }
@@ -153,10 +153,13 @@ pub async fn reached(address: &Address, name: &str) -> Result<Option<OutputPosit
 }
 
 /// Checks whether the server accepts `statements`. Returns the index and the error of the first that it rejects.
-pub async fn judge(address: &Address, statements: &[String]) -> Result<Option<(usize, String)>, PostgresError> {
+pub async fn validate_statements(
+    address: &Address,
+    statements: &[String],
+) -> Result<Option<(usize, String)>, PostgresError> {
     let mut connection = Connection::open(address, false).await?;
     for (at, sql) in statements.iter().enumerate() {
-        match connection.judge(sql).await {
+        match connection.validate_sql(sql).await {
             Ok(()) => {}
             Err(error @ PostgresError::Refused { .. }) => return Ok(Some((at, error.to_string()))),
             Err(error) => return Err(error),

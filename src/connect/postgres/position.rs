@@ -40,11 +40,11 @@ struct Text {
 }
 
 impl From<DatabasePosition> for Text {
-    fn from(place: DatabasePosition) -> Self {
-        let CatalogDigest { tables, entries } = place.catalog;
-        let is_unknown = place.catalog == CatalogDigest::default();
+    fn from(position: DatabasePosition) -> Self {
+        let CatalogDigest { tables, entries } = position.catalog;
+        let is_unknown = position.catalog == CatalogDigest::default();
         let catalog = if is_unknown { String::new() } else { format!("{tables:x}-{entries:x}") };
-        Self { lsn: lsn_text(place.lsn), step: place.step, snapshot: lsn_text(place.snapshot), catalog }
+        Self { lsn: lsn_text(position.lsn), step: position.step, snapshot: lsn_text(position.snapshot), catalog }
     }
 }
 
@@ -91,19 +91,19 @@ mod tests {
     #[test]
     fn places_read_back_as_written() {
         let catalog = CatalogDigest { tables: u64::MAX, entries: 1 };
-        let place = DatabasePosition { lsn: 0x1_0000_00AB, step: 3, snapshot: 7, catalog };
-        assert_eq!(DatabasePosition::read(&place.to_bytes()), Some(place));
-        let place = DatabasePosition { catalog: CatalogDigest::default(), ..place };
+        let position = DatabasePosition { lsn: 0x1_0000_00AB, step: 3, snapshot: 7, catalog };
+        assert_eq!(DatabasePosition::read(&position.to_bytes()), Some(position));
+        let position = DatabasePosition { catalog: CatalogDigest::default(), ..position };
         // As earlier versions wrote it.
         let before = br#"{"lsn":"1/AB","step":3,"snapshot":"0/7","tables":"1f"}"#;
-        assert_eq!(DatabasePosition::read(before), Some(place));
-        let bytes = place.to_bytes();
+        assert_eq!(DatabasePosition::read(before), Some(position));
+        let bytes = position.to_bytes();
         assert_eq!(String::from_utf8_lossy(&bytes), r#"{"lsn":"1/AB","step":3,"snapshot":"0/7"}"#);
-        assert_eq!(DatabasePosition::read(&bytes), Some(place));
+        assert_eq!(DatabasePosition::read(&bytes), Some(position));
         for bad in ["", "{}", r#"{"lsn":"1","step":3,"snapshot":"0/7"}"#] {
             assert_eq!(DatabasePosition::read(bad.as_bytes()), None);
         }
-        assert_eq!(place.at(place.lsn), place, "no place comes twice");
-        assert_eq!(place.at(place.lsn + 1).step, 0);
+        assert_eq!(position.at(position.lsn), position, "no place comes twice");
+        assert_eq!(position.at(position.lsn + 1).step, 0);
     }
 }

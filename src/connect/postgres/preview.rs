@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::address::Address;
-use super::catalog::judge_server;
+use super::catalog::validate_server;
 use super::connection::Connection;
 use super::error::PostgresError;
 use super::tables::{MappingMismatch, Tables};
@@ -11,7 +11,7 @@ use crate::mapping::{Mapping, Problem};
 use crate::preview::{Preview, TablePreview};
 
 /// How many rows of each table are read.
-const ROWS: usize = 10;
+const SAMPLE_ROWS: usize = 10;
 
 /// Why a preview failed.
 #[derive(Debug, thiserror::Error)]
@@ -37,14 +37,14 @@ impl From<MappingMismatch> for PreviewError {
 pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Preview, PreviewError> {
     // Uses the kind of connection that following needs, so that its permission is tested, too.
     let mut connection = Connection::open(address, true).await?;
-    let notes = judge_server(&mut connection).await?;
+    let notes = validate_server(&mut connection).await?;
     let tables = Tables::read(&mut connection, mapping).await?;
     // Rows that the user may not see would be missing silently; this makes the query fail, as when all rows are read.
     connection.query("SET row_security = off").await?;
     let mut shown = Vec::new();
     for table in tables.iter() {
-        let found = connection.query(&format!("{} LIMIT {ROWS}", table.select_with_lookups(&tables))).await?;
-        let rows = found.into_iter().map(|row| table.give(row)).collect::<Result<_, _>>()?;
+        let found = connection.query(&format!("{} LIMIT {SAMPLE_ROWS}", table.select_with_lookups(&tables))).await?;
+        let rows = found.into_iter().map(|row| table.derive_relationships(row)).collect::<Result<_, _>>()?;
         shown.push(TablePreview { table: table.name().clone(), rows });
     }
     connection.close().await;

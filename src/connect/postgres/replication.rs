@@ -19,14 +19,14 @@ use crate::error::ConnectorError;
 use crate::ingest::SweepProgress;
 
 /// The shortest interval between calls that store only a new position, while other tables make the server's log grow.
-const ADVANCE: Duration = Duration::from_millis(500);
+const MIN_ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval between confirmations to the server.
-const CONFIRM: Duration = Duration::from_secs(5);
+const MAX_CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A running replication.
 pub(super) struct Replication {
     connection: Connection,
-    feed: BatchBuilder,
+    builder: BatchBuilder,
     journal: StreamJournal,
     /// The server has sent everything relevant before this position.
     sent: Lsn,
@@ -49,10 +49,10 @@ pub(super) struct Replication {
 
 type UnderWay<'c, C> = Pin<Box<dyn Future<Output = (DatabaseIngester<'c, C>, Result<(), ConnectorError>)> + Send + 'c>>;
 
-fn begin<'c, C: ConnectorApi>(mut sender: DatabaseIngester<'c, C>, work: IngestStep) -> UnderWay<'c, C> {
+fn begin<'c, C: ConnectorApi>(mut ingester: DatabaseIngester<'c, C>, work: IngestStep) -> UnderWay<'c, C> {
     Box::pin(async move {
-        let done = sender.work(work).await;
-        (sender, done)
+        let done = ingester.work(work).await;
+        (ingester, done)
     })
 }
 
@@ -60,7 +60,7 @@ impl Replication {
     /// A replication that began at `start`. It ends once everything before `until` is stored.
     pub(super) fn new(
         connection: Connection,
-        feed: BatchBuilder,
+        builder: BatchBuilder,
         journal: StreamJournal,
         start: Lsn,
         until: Option<Lsn>,
@@ -73,7 +73,7 @@ impl Replication {
         let sent = start;
         let stored = start;
         let is_asked = false;
-        Self { connection, feed, journal, sent, is_asked, rows, read, was_read, until, stored, confirmed, heard }
+        Self { connection, builder, journal, sent, is_asked, rows, read, was_read, until, stored, confirmed, heard }
     }
 
     /// Also stores `rows`, which are as they were at the start.
@@ -84,101 +84,103 @@ impl Replication {
     /// Reads and stores changes at the same time. Returns after it is stopped and the work in progress is stored.
     pub(super) async fn run<'c, C: ConnectorApi>(
         mut self,
-        sender: DatabaseIngester<'c, C>,
+        ingester: DatabaseIngester<'c, C>,
         stop: &CancellationToken,
     ) -> Result<DatabaseIngester<'c, C>, ConnectorError> {
-        let mut idle = Some(sender);
+        let mut idle = Some(ingester);
         let mut under_way: Option<UnderWay<'c, C>> = None;
         let mut ticks = tokio::time::interval(Duration::from_millis(100));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            if let Some(mut sender) = idle.take() {
-                if stop.is_cancelled() || self.is_done(&sender) {
+            if let Some(mut ingester) = idle.take() {
+                if stop.is_cancelled() || self.is_done(&ingester) {
                     self.confirm().await?;
                     self.connection.close().await;
-                    return Ok(sender);
+                    return Ok(ingester);
                 }
-                sender.source.server = self.sent.max(sender.source.server);
-                if self.feed.take_redefined() {
-                    sender.source.followed().look_soon();
+                ingester.source.server = self.sent.max(ingester.source.server);
+                if self.builder.take_redefined() {
+                    ingester.source.followed().poll_soon();
                 }
-                if self.is_asked && self.feed.is_empty() && self.sent <= sender.place.lsn {
+                if self.is_asked && self.builder.is_empty() && self.sent <= ingester.position.lsn {
                     self.is_asked = false;
                     self.confirm().await?;
                 }
-                sender.end_load();
-                match self.next(&sender) {
-                    Some(work) => under_way = Some(begin(sender, work)),
-                    None => idle = Some(sender),
+                ingester.end_load();
+                match self.next(&ingester) {
+                    Some(work) => under_way = Some(begin(ingester, work)),
+                    None => idle = Some(ingester),
                 }
             }
             tokio::select! {
                 biased;
-                (sender, done) = finished(&mut under_way) => {
+                (ingester, done) = finished(&mut under_way) => {
                     under_way = None;
                     done?;
-                    self.stored = sender.place.lsn;
+                    self.stored = ingester.position.lsn;
                     self.confirm().await?;
-                    idle = Some(sender);
+                    idle = Some(ingester);
                 }
                 // Before the changes, which may never end.
                 rows = next_rows(&mut self.rows), if self.read.is_none() => match rows {
                     Some(rows) => self.read = Some(rows),
                     None => self.rows = None,
                 },
-                message = self.connection.message(), if self.feed.has_room() => self.take(message?)?,
+                message = self.connection.message(), if self.builder.has_room() => self.receive(message?)?,
                 // Also runs during long work: the server closes a connection that is silent for a minute.
-                _ = ticks.tick() => if self.confirmed.elapsed() > CONFIRM { self.confirm().await? },
+                _ = ticks.tick() => if self.confirmed.elapsed() > MAX_CONFIRM_INTERVAL { self.confirm().await? },
             }
         }
     }
 
-    fn is_done<C>(&self, sender: &DatabaseIngester<'_, C>) -> bool {
-        let is_complete =
-            || sender.source.is_whole && sender.sweeping.is_none() && sender.source.followed().requests().is_idle();
-        self.until.is_some_and(|until| sender.place.lsn >= until) && is_complete()
+    fn is_done<C>(&self, ingester: &DatabaseIngester<'_, C>) -> bool {
+        let is_complete = || {
+            ingester.source.is_whole && ingester.sweeping.is_none() && ingester.source.followed().requests().is_idle()
+        };
+        self.until.is_some_and(|until| ingester.position.lsn >= until) && is_complete()
     }
 
     /// What to store now.
-    fn next<C: ConnectorApi>(&mut self, sender: &DatabaseIngester<'_, C>) -> Option<IngestStep> {
-        if let Some(rows) = self.journal.take(sender.place.lsn) {
+    fn next<C: ConnectorApi>(&mut self, ingester: &DatabaseIngester<'_, C>) -> Option<IngestStep> {
+        if let Some(rows) = self.journal.take(ingester.position.lsn) {
             return Some(IngestStep::Repair(rows));
         }
         // The changes of more rows are only remembered once some of the tables are read.
-        let overtaken = &sender.source.overtaken;
+        let overtaken = &ingester.source.overtaken;
         // A table can be truncated only after it was read: its rows that still wait here are older, and go first.
-        let is_early = self.feed.empties_next() && overtaken.is_reading();
-        let has_batch = overtaken.has_room() && self.feed.has_batch() && !is_early;
+        let is_early = self.builder.empties_next() && overtaken.is_reading();
+        let has_batch = overtaken.has_room() && self.builder.has_batch() && !is_early;
         if let Some(rows) = self.read.take_if(|_| !self.was_read || !has_batch) {
             self.was_read = true;
             return Some(IngestStep::Rows(rows));
         }
         self.was_read = false;
         if has_batch {
-            return self.feed.take().map(IngestStep::Batch);
+            return self.builder.take().map(IngestStep::Batch);
         }
-        let silence = sender.hold.silence();
-        if self.feed.is_empty() {
-            let is_ahead = self.sent > sender.place.lsn;
-            if is_ahead && (self.is_asked || silence > ADVANCE) {
+        let silence = ingester.lease.silence();
+        if self.builder.is_empty() {
+            let is_ahead = self.sent > ingester.position.lsn;
+            if is_ahead && (self.is_asked || silence > MIN_ADVANCE_INTERVAL) {
                 return Some(IngestStep::Advance(self.sent));
             }
         }
-        if sender.has_retries() {
+        if ingester.has_retries() {
             return Some(IngestStep::Retry);
         }
-        if sender.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
+        if ingester.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
             return Some(IngestStep::Sweep);
         }
-        (silence > sender.hold.heartbeat() && self.feed.is_empty()).then_some(IngestStep::Advance(sender.place.lsn))
+        (silence > ingester.lease.heartbeat() && self.builder.is_empty())
+            .then_some(IngestStep::Advance(ingester.position.lsn))
     }
 
-    fn take(&mut self, message: Message) -> Result<(), PostgresError> {
+    fn receive(&mut self, message: Message) -> Result<(), PostgresError> {
         match message.tag {
             b'd' => match ReplicationMessage::read(&message.body)? {
                 ReplicationMessage::Data(data) => {
                     self.journal.streamed(data);
-                    self.feed.read(data)?;
+                    self.builder.read(data)?;
                 }
                 ReplicationMessage::KeepAlive { end, wants_answer } => {
                     self.heard = Instant::now();
@@ -198,7 +200,7 @@ impl Replication {
     async fn confirm(&mut self) -> Result<(), PostgresError> {
         self.confirmed = Instant::now();
         // While the server reads a long log without relevant changes, it does not say by itself how far it is.
-        let asks = self.heard.elapsed() > CONFIRM;
+        let asks = self.heard.elapsed() > MAX_CONFIRM_INTERVAL;
         self.connection.send(b'd', &confirmation(self.stored, asks)).await
     }
 }

@@ -13,8 +13,8 @@ use super::quoting::{identifier, literal};
 
 /// How long a slot may stay in use after another connector took over from its user, who notices that at the next call
 /// to the cluster; and how often to look.
-const LEFT_WITHIN: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(100);
+const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The server's state of a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(super) fn slot_name(source: &str) -> String {
 pub(super) fn own_name(source: &str, system: &str, database: &str, sources: &[wire::Source]) -> String {
     let name = slot_name(source);
     let longer = format!("{name:.54}_{}", &blake3::hash(source.as_bytes()).to_hex()[..8]);
-    // The lineage is that of `Prepared::lineage`.
+    // The lineage is that of `PreparedDatabase::lineage`.
     let uses = |known: &wire::Source, slot: &str| {
         let after_system = known.lineage.strip_prefix(&format!("postgresql {system}/"));
         let place = after_system.and_then(|rest| Some(rest.split_once('/')?.1));
@@ -58,7 +58,7 @@ pub(super) fn own_name(source: &str, system: &str, database: &str, sources: &[wi
     let (ours, others): (Vec<&wire::Source>, Vec<&wire::Source>) =
         sources.iter().partition(|known| known.name == source);
     let has = |slot: &str| ours.iter().any(|ours| uses(ours, slot));
-    // If two have it already, all must agree on whose it is.
+    // If two sources already use the name, all connectors must agree on which of them keeps it.
     let is_taken = |other: &&wire::Source| uses(other, &name) && (!has(&name) || other.name.as_str() > source);
     if has(&longer) || others.iter().any(is_taken) { longer } else { name }
 }
@@ -102,10 +102,10 @@ pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnap
             replication.query(&format!("DROP_REPLICATION_SLOT {}", identifier(name))).await?;
             break;
         };
-        if since.elapsed() > LEFT_WITHIN {
+        if since.elapsed() > SLOT_RELEASE_TIMEOUT {
             return Err(in_use(name, &process));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let sql = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT", identifier(name));
     let rows = replication.query(&sql).await?;
@@ -114,7 +114,7 @@ pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnap
     let start = field(1).and_then(|lsn| parse_lsn(&lsn)).ok_or(NONE)?;
     let exported = field(2).ok_or(NONE)?;
     let mut reader = Connection::open(address, false).await?;
-    reader.end_limits().await?;
+    reader.disable_timeouts().await?;
     // Without this, rows that the user may not see would be missing silently. It makes the query fail instead.
     for sql in [
         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY".to_owned(),

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
 
-/// PostgreSQL's name for it.
+/// PostgreSQL's name for the mechanism.
 pub(super) const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// The most rounds that a server may ask for; PostgreSQL's default is 4,096.
@@ -24,7 +24,7 @@ pub(super) struct Scram {
 /// Verifies the server's proof: a signature of the exchange, which needs the password, too.
 pub(super) struct Expected {
     key: hmac::Key,
-    said: String,
+    message: String,
 }
 
 impl Scram {
@@ -37,12 +37,12 @@ impl Scram {
     }
 
     /// Without a user name: PostgreSQL knows it from the start of the connection.
-    fn first_bare(&self) -> String {
+    fn client_first_message_bare(&self) -> String {
         format!("n=,r={}", self.nonce)
     }
 
     pub(super) fn first(&self) -> String {
-        format!("{HEADER}{}", self.first_bare())
+        format!("{HEADER}{}", self.client_first_message_bare())
     }
 
     /// The response to `challenge`, which proves the password.
@@ -62,17 +62,17 @@ impl Scram {
         let client_key = hmac::sign(&salted, b"Client Key");
         let stored_key = digest::digest(&digest::SHA256, client_key.as_ref());
         let unproved = format!("c={},r={nonce}", STANDARD.encode(HEADER));
-        let said = format!("{},{challenge},{unproved}", self.first_bare());
-        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, stored_key.as_ref()), said.as_bytes());
+        let message = format!("{},{challenge},{unproved}", self.client_first_message_bare());
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, stored_key.as_ref()), message.as_bytes());
         let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, sign)| key ^ sign).collect();
         let server_key = hmac::sign(&salted, b"Server Key");
         let key = hmac::Key::new(hmac::HMAC_SHA256, server_key.as_ref());
-        Ok((format!("{unproved},p={}", STANDARD.encode(proof)), Expected { key, said }))
+        Ok((format!("{unproved},p={}", STANDARD.encode(proof)), Expected { key, message }))
     }
 }
 
-/// The password in the form in which the server has stored it (SASLprep, RFC 4013): the same however an accent was typed.
-/// Like the server, takes one as it is that cannot have this form.
+/// The password in the form in which the server has stored it (SASLprep, RFC 4013): the same however an accent was
+/// typed. Like the server, leaves a password unchanged if SASLprep refuses it.
 fn prepared(password: &str) -> Cow<'_, str> {
     stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password))
 }
@@ -82,7 +82,7 @@ impl Expected {
     pub(super) fn is_proved_by(&self, last: &str) -> bool {
         let signature =
             last.split(',').find_map(|field| field.strip_prefix("v=")).and_then(|v| STANDARD.decode(v).ok());
-        signature.is_some_and(|signature| hmac::verify(&self.key, self.said.as_bytes(), &signature).is_ok())
+        signature.is_some_and(|signature| hmac::verify(&self.key, self.message.as_bytes(), &signature).is_ok())
     }
 }
 

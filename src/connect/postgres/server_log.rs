@@ -12,7 +12,7 @@ use super::position::DatabasePosition;
 use super::replication_slot::{ServerIdentity, identify};
 
 /// How long to wait for an answer. Whoever lists the sources wants to see the others, too.
-const PATIENCE: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The log of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl ServerLog {
         };
         let late =
             || PostgresError::Connection { address: address.to_string(), error: std::io::ErrorKind::TimedOut.into() };
-        tokio::time::timeout(PATIENCE, reading).await.unwrap_or_else(|_| Err(late()))
+        tokio::time::timeout(QUERY_TIMEOUT, reading).await.unwrap_or_else(|_| Err(late()))
     }
 
     /// The bytes of the log that `source` has not stored; `None` if it follows another database.

@@ -7,14 +7,14 @@ use super::error::PostgresError;
 pub(crate) type Values = Vec<Option<String>>;
 
 /// The number of runs that are sent before their responses are read. Their responses fit into the network buffers.
-const RUNS_AHEAD: usize = 200;
+const PIPELINE_DEPTH: usize = 200;
 
 impl Connection {
     /// Runs `sql` with each of `runs`, in order, and returns all rows. More than 200 runs are atomic only in a
     /// transaction.
     pub(super) async fn run(&mut self, sql: &str, runs: &[Values]) -> Result<Vec<Row>, PostgresError> {
         let mut rows = Vec::new();
-        for runs in runs.chunks(RUNS_AHEAD) {
+        for runs in runs.chunks(PIPELINE_DEPTH) {
             let mut messages = Messages::default();
             messages.parse(sql);
             runs.iter().for_each(|values| messages.execute(values));
@@ -28,7 +28,7 @@ impl Connection {
     }
 
     /// Lets the server parse `sql` without running it.
-    pub(super) async fn judge(&mut self, sql: &str) -> Result<(), PostgresError> {
+    pub(super) async fn validate_sql(&mut self, sql: &str) -> Result<(), PostgresError> {
         let mut messages = Messages::default();
         messages.parse(sql);
         messages.put(b'S', |_| {});

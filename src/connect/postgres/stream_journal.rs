@@ -19,7 +19,7 @@ use crate::mapping::TableName;
 use crate::row::RowKey;
 
 /// The most changed rows, and transactions, that are remembered; with more, pages are read again later.
-const REMEMBERED: usize = 1_000_000;
+const MAX_JOURNAL_ENTRIES: usize = 1_000_000;
 
 /// The record of a stream, shared with the comparison beside it.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ pub(super) struct SuspectRows {
     pub(super) table: TableName,
     /// The rows; `None` if the database does not have one.
     pub(super) rows: Vec<(RowKey, Option<Change>)>,
-    /// They can be judged once the stream is here.
+    /// The rows can be compared once the stream has reached this position.
     pub(super) end: Lsn,
     /// How many rows this comparison has removed before.
     pub(super) removed: u64,
@@ -113,7 +113,7 @@ impl VisibleTransactions {
     }
 
     fn has(&self, transaction: u32) -> bool {
-        // Numbers go around, and those in use are less than half of them apart.
+        // Transaction ids wrap around, and the ids in use are less than half of their range apart.
         let is_begun = self.next.wrapping_sub(transaction).wrapping_sub(1) < u32::MAX / 2;
         is_begun && !self.running.contains(&transaction)
     }
@@ -136,7 +136,7 @@ impl StreamJournal {
         let Some(number) = rest.get(16..20).and_then(|bytes| bytes.try_into().ok()) else { return };
         let mut journal = self.open();
         let number = u32::from_be_bytes(number);
-        if journal.unseen.len() < REMEMBERED {
+        if journal.unseen.len() < MAX_JOURNAL_ENTRIES {
             journal.unseen.insert(number);
         } else {
             journal.forgotten = Some(number);
@@ -150,7 +150,7 @@ impl StreamJournal {
             let digest = journal.digests.hash_one((table, key));
             journal.changed.insert(digest);
         }
-        if journal.changed.len() > REMEMBERED {
+        if journal.changed.len() > MAX_JOURNAL_ENTRIES {
             journal.changed.clear();
             journal.is_full = true;
         }
@@ -175,10 +175,10 @@ impl StreamJournal {
         journal.before = journal.unseen.clone();
     }
 
-    /// What a snapshot that was taken since then has of the transactions that were streamed before.
-    pub(super) fn judge(&self, snapshot: &VisibleTransactions) -> PageState {
+    /// Whether a snapshot, taken after the page began, has the transactions that were streamed before the page.
+    pub(super) fn page_state(&self, snapshot: &VisibleTransactions) -> PageState {
         let mut journal = self.open();
-        // Whatever one snapshot has, all later ones have.
+        // A transaction that is visible in one snapshot is visible in all later snapshots.
         journal.unseen.retain(|transaction| !snapshot.has(*transaction));
         journal.earlier.retain(|transaction| !snapshot.has(*transaction));
         journal.forgotten = journal.forgotten.filter(|last| !snapshot.has_all_until(*last));
@@ -203,7 +203,7 @@ impl StreamJournal {
         self.open().page = Some(page);
     }
 
-    /// The rows that can be judged at `position`.
+    /// The rows that can be compared at `position`.
     pub(super) fn take(&self, position: Lsn) -> Option<SuspectRows> {
         let mut journal = self.open();
         let is_due = journal.page.as_ref().is_some_and(|page| page.end <= position);
@@ -249,22 +249,22 @@ mod tests {
         }
         journal.begin();
         journal.streamed(&begin(11));
-        assert_eq!(journal.judge(&snapshot("9:11:9")), PageState::Early, "9 waits for a standby");
-        assert_eq!(journal.judge(&snapshot("9:9:")), PageState::Early, "9 had not begun");
+        assert_eq!(journal.page_state(&snapshot("9:11:9")), PageState::Early, "9 waits for a standby");
+        assert_eq!(journal.page_state(&snapshot("9:9:")), PageState::Early, "9 had not begun");
         let complete = PageState::Complete;
         let later = "11 came later, with rows that are left alone";
-        assert_eq!(journal.judge(&snapshot("10:12:10,11")), complete, "{later}");
+        assert_eq!(journal.page_state(&snapshot("10:12:10,11")), complete, "{later}");
         journal.begin();
-        assert_eq!(journal.judge(&snapshot("10:12:10,11")), PageState::Early);
+        assert_eq!(journal.page_state(&snapshot("10:12:10,11")), PageState::Early);
         journal.begins_with(&snapshot("12:14:12"));
-        assert_eq!(journal.judge(&snapshot("12:14:12")), PageState::Uncertain);
-        assert_eq!(journal.judge(&snapshot("13:14:13")), complete);
+        assert_eq!(journal.page_state(&snapshot("12:14:12")), PageState::Uncertain);
+        assert_eq!(journal.page_state(&snapshot("13:14:13")), complete);
         assert!(snapshot("9:14:9,13").has_all_until(8) && !snapshot("9:14:9,13").has_all_until(10));
         // The numbers of the stream begin again after four thousand million.
         let journal = StreamJournal::default();
         journal.streamed(&begin(u32::MAX));
         journal.begin();
-        assert_eq!(journal.judge(&snapshot("4294967298:4294967300:4294967298")), complete);
+        assert_eq!(journal.page_state(&snapshot("4294967298:4294967300:4294967298")), complete);
         assert_eq!(VisibleTransactions::read("1:2"), None);
     }
 

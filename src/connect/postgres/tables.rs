@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_core::model::Tuple;
 use quorate_wire::quorate::v1 as wire;
 
-use super::catalog::{SourceTable, absent, describe, nested};
+use super::catalog::{SourceTable, describe, explain_missing_table, find_nested_partition};
 use super::change_batches::{FollowedTable, FollowedTables};
 use super::column_types::bind;
 use super::connection::{Connection, Row};
@@ -62,7 +62,7 @@ impl Tables {
         let mut problems = Vec::new();
         for mapped in mapping.tables() {
             let Some(source) = describe(connection, &mapped.name).await? else {
-                problems.push(mapping.missing_table(mapped, absent(connection, &mapped.name).await?));
+                problems.push(mapping.missing_table(mapped, explain_missing_table(connection, &mapped.name).await?));
                 continue;
             };
             match bind(mapping, mapped, &source.columns, &source.domains) {
@@ -86,12 +86,12 @@ impl Tables {
             ))
             .into());
         }
-        if let Some(said) = nested(connection, mapping).await? {
-            return Err(PostgresError::Setup(said).into());
+        if let Some(message) = find_nested_partition(connection, mapping).await? {
+            return Err(PostgresError::Setup(message).into());
         }
-        if let Some((table, grant)) = tables.iter().find_map(|table| Some((table, table.lacks()?))) {
-            let said = format!("the user may not read all of {}; run as an administrator: {grant}", table.name());
-            return Err(PostgresError::Setup(said).into());
+        if let Some((table, grant)) = tables.iter().find_map(|table| Some((table, table.missing_grant()?))) {
+            let message = format!("the user may not read all of {}; run as an administrator: {grant}", table.name());
+            return Err(PostgresError::Setup(message).into());
         }
         // Tables that are looked up come first, so that the rows of the others need not wait.
         tables.sort_by_key(|table| !table.bound.is_looked_up());
@@ -122,7 +122,7 @@ impl Tables {
 
     /// Whether the mapped names refer to the same tables in `other`, with the same keys and the same columns, as far as the
     /// mapping reads them.
-    pub(super) fn are_those_of(&self, other: &Self) -> bool {
+    pub(super) fn is_equivalent_to(&self, other: &Self) -> bool {
         let of = |Table { source, bound, key }: &Table| {
             let column = |at: usize| (source.columns[at].clone(), source.types[at]);
             let read = (0..source.columns.len()).filter(|at| bound.uses(*at) || key.contains(at)).map(column);
@@ -138,7 +138,7 @@ impl Tables {
         for (table, key) in self.keys() {
             hasher.update(format!("{table} {key:?}\n").as_bytes());
         }
-        // Earlier versions read these as text, with all spaces.
+        // Earlier versions read columns of these kinds as text, with all spaces.
         for Table { source, bound, .. } in &self.tables {
             for (at, (column, is_domain)) in source.columns.iter().zip(&source.domains).enumerate() {
                 let is_other = match column.kind {
@@ -184,8 +184,8 @@ impl Table {
         self.read_columns().map(|at| self.source.columns[at].name.as_str())
     }
 
-    /// The statement that the user lacks to read its rows.
-    fn lacks(&self) -> Option<&str> {
+    /// The GRANT statement that the user still needs to read the table's rows.
+    fn missing_grant(&self) -> Option<&str> {
         self.read_columns().map(|at| self.source.grants[at].as_str()).find(|grant| !grant.is_empty())
     }
 
@@ -256,7 +256,10 @@ impl Table {
     }
 
     /// The relationships of a row of [`Self::select_with_lookups`].
-    pub(super) fn give(&self, row: Row) -> Result<(RowKey, Result<Vec<Tuple>, RowError>), PostgresError> {
+    pub(super) fn derive_relationships(
+        &self,
+        row: Row,
+    ) -> Result<(RowKey, Result<Vec<Tuple>, RowError>), PostgresError> {
         let (key, values) = self.values(row)?;
         let given = self.bound.relationships(&values);
         Ok((key, given))

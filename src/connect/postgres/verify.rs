@@ -21,11 +21,11 @@ use crate::mapping::Mapping;
 use crate::row_comparison::{FAILED, RelationshipsText, text_of_row, text_of_tuples};
 
 /// How often a difference is checked. The first pass keeps only digests of the rows.
-const LOOKS: usize = 3;
+const PASSES: usize = 3;
 /// The most differences that are checked again; with more, something else is wrong.
-const MOST: usize = 10_000;
+const MAX_DIFFERENCES: usize = 10_000;
 /// How many rows the cluster returns per call.
-const PAGE: u32 = 5_000;
+const PAGE_ROWS: u32 = 5_000;
 
 /// The result of a comparison.
 #[derive(Debug, Default)]
@@ -100,9 +100,9 @@ pub async fn verify<C: ConnectorApi>(
     let mut found = Comparison::default();
     let digests = Digests::default();
     let mut suspects: Option<Suspects> = None;
-    for _ in 0..LOOKS {
+    for _ in 0..PASSES {
         let mut reader = Connection::open(address, false).await?;
-        reader.end_limits().await?;
+        reader.disable_timeouts().await?;
         let look =
             ComparisonPass { suspects: suspects.as_ref(), digests: &digests, begun: position(&mut reader).await? };
         reader.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
@@ -124,7 +124,7 @@ pub async fn verify<C: ConnectorApi>(
         if suspects.is_none() {
             found.rows = rows;
         }
-        found.has_more = differing.len() >= MOST;
+        found.has_more = differing.len() >= MAX_DIFFERENCES;
         let is_done = differing.is_empty();
         suspects = Some(differing);
         if is_done {
@@ -154,7 +154,7 @@ async fn read(
     let mut seen = RowDigests::default();
     reader.ask(select).await?;
     while let Some(row) = reader.row().await? {
-        let (key, given) = table.give(row)?;
+        let (key, given) = table.derive_relationships(row)?;
         let digest = look.digests.name(&name, key.as_str());
         if !look.is_wanted(digest) {
             continue;
@@ -179,7 +179,7 @@ async fn compare<C: ConnectorApi>(
 ) -> Result<(), ConnectorError> {
     let name = table.name().to_string();
     let mut note = |digest: u64, key: String, cluster: Option<RelationshipsText>| {
-        if differing.len() < MOST {
+        if differing.len() < MAX_DIFFERENCES {
             // The first pass has no texts of the database; the next one will.
             let (key, source) = texts.remove(&digest).map_or((key, None), |(key, given)| (key, Some(given)));
             differing.insert(digest, Difference { table: name.clone(), key, source, cluster });
@@ -191,7 +191,7 @@ async fn compare<C: ConnectorApi>(
             source: source.to_owned(),
             table: table.name().to_string(),
             cursor,
-            limit: PAGE,
+            limit: PAGE_ROWS,
             ..wire::ReadSourceRowsRequest::default()
         };
         let page = cluster.rows(request).await?;

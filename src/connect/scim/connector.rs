@@ -27,17 +27,17 @@ use crate::cluster_api::{ClusterError, ConnectorApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::Mapping;
-use crate::retry::{AttemptProgress, Connector, persist};
-use crate::row_relationships::{USUAL_ROWS, calls};
+use crate::retry::{AttemptProgress, Connector, follow_with_retries};
+use crate::row_relationships::{PREFERRED_CALL_ROWS, calls};
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
 use crate::source_registration::{register_again, relations};
 
 /// The most rows that one call reads. Each may have 16 KiB, but has a few hundred bytes.
-const READ_ROWS: u32 = 2_000;
+const MAX_ROWS_PER_READ: u32 = 2_000;
 /// The most requests that wait for their turn; further ones wait for a place.
-const QUEUED: usize = 256;
+const MAX_QUEUED_REQUESTS: usize = 256;
 /// The time between two looks whether somebody has confirmed.
-const LOOK: Duration = Duration::from_secs(1);
+const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What to serve, and where.
 pub struct ScimConnector {
@@ -58,21 +58,21 @@ impl ScimConnector {
     pub async fn follow<C: ConnectorApi + RevocationApi>(
         self,
         cluster: Arc<C>,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let Self { mapping, tables, claim, endpoint, reconcile } = self;
-        let (jobs, queue) = mpsc::channel(QUEUED);
+        let (jobs, queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let (server, port) = Server::open(endpoint, &mapping, &claim, Arc::clone(&cluster), jobs).await?;
-        tell(ConnectorEvent::Note(format!("SCIM is served at {}", server.base())));
-        let again = reconcile.then(|| "it was asked for".to_owned());
+        listener(ConnectorEvent::Note(format!("SCIM is served at {}", server.base())));
+        let reload_reason = reconcile.then(|| "it was asked for".to_owned());
         let holder = Holder { mapping, tables, claim, server: Arc::clone(&server), queue: Mutex::new(queue) };
         let closed = stop.child_token();
-        let hold = async {
+        let lease = async {
             let _closes = closed.clone().drop_guard();
-            persist(holder, again, &*cluster, tell, stop).await
+            follow_with_retries(holder, reload_reason, &*cluster, listener, stop).await
         };
-        tokio::join!(hold, server.serve(port, tell, &closed)).0
+        tokio::join!(lease, server.serve(port, listener, &closed)).0
     }
 }
 
@@ -93,23 +93,23 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
     async fn attempt<C: ConnectorApi>(
         &self,
         cluster: &C,
-        tell: EventListener<'_>,
+        listener: EventListener<'_>,
         stop: &CancellationToken,
-        again: Option<&str>,
+        reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         register_again(cluster, &self.mapping, &mut progress.is_registered).await?;
         let digest = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (hold, opened) =
+        let (lease, opened) =
             SourceLease::open(cluster, &self.claim, digest, LINEAGE.to_owned(), relations(&self.mapping)).await?;
         let position = ScimPosition::read(&opened.position);
         let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source(), &self.tables);
         let is_settled = opened.phase() == wire::ReconcilePhase::None;
-        let mut session = Session { holder: self, hold, position, directory, leavers, is_settled, tell };
+        let mut session = Session { holder: self, lease, position, directory, leavers, is_settled, listener };
         let mut queue = self.queue.lock().await;
         let ended = async {
-            session.begin(&opened, again.is_some()).await?;
+            session.begin(&opened, reload_reason.is_some()).await?;
             progress.has_all = true;
             progress.follows = true;
             self.server.holds(true);
@@ -119,7 +119,7 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
         self.server.holds(false);
         // Their senders try again, here or elsewhere.
         while queue.try_recv().is_ok() {}
-        session.hold.release().await;
+        session.lease.release().await;
         ended
     }
 }
@@ -127,13 +127,13 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
 /// The time for which one connector holds the source.
 struct Session<'s, C, R> {
     holder: &'s Holder<R>,
-    hold: SourceLease<'s, C>,
+    lease: SourceLease<'s, C>,
     position: ScimPosition,
     directory: Directory,
     leavers: Leavers<'s, R>,
     /// Whether no reconcile is under way.
     is_settled: bool,
-    tell: EventListener<'s>,
+    listener: EventListener<'s>,
 }
 
 impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
@@ -146,37 +146,37 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         if is_asked || opened.phase() == wire::ReconcilePhase::Due {
             let begins_round = |reason| match reason {
                 wire::ReconcileReason::MappingChanged => false,
-                // It stays a reason until the reconcile ends.
-                wire::ReconcileReason::New => !self.hold.findings.incomplete,
+                // The cluster reports the source as new until the reconcile ends.
+                wire::ReconcileReason::New => !self.lease.findings.incomplete,
                 _ => true,
             };
             if is_asked || opened.reasons().any(begins_round) {
                 self.position.round = self.position.round + 1;
-                self.hold.findings.incomplete = true;
+                self.lease.findings.incomplete = true;
             }
             self.position.is_deriving = true;
             self.is_settled = false;
-            self.hold.begin_reconcile(self.hold.findings.within(self.position.to_bytes())).await?;
+            self.lease.begin_reconcile(self.lease.findings.within(self.position.to_bytes())).await?;
         }
         self.load().await?;
         if self.position.is_deriving {
             let all: Vec<RowId> = self.directory.rows_before(u64::MAX).collect();
-            for rows in all.chunks(USUAL_ROWS) {
+            for rows in all.chunks(PREFERRED_CALL_ROWS) {
                 self.store(rows.iter().cloned().collect()).await?;
             }
             self.position.is_deriving = false;
         }
-        if self.hold.findings.incomplete {
-            (self.tell)(ConnectorEvent::Note(incomplete(self.source())));
+        if self.lease.findings.incomplete {
+            (self.listener)(ConnectorEvent::Note(incomplete(self.source())));
         }
-        self.tend().await?;
+        self.maintain().await?;
         self.store(BTreeSet::new()).await.map(drop)
     }
 
     async fn load(&mut self) -> Result<(), ConnectorError> {
-        let mut request = wire::ReadSourceRowsRequest { limit: READ_ROWS, ..Default::default() };
+        let mut request = wire::ReadSourceRowsRequest { limit: MAX_ROWS_PER_READ, ..Default::default() };
         loop {
-            let page = self.hold.rows(request.clone()).await?;
+            let page = self.lease.rows(request.clone()).await?;
             // Rows of another kind of source are not sent again, and go with the reconcile.
             let foreign = page.rows.iter().find(|row| !restore(&mut self.directory, row) && self.is_settled);
             if let Some(wire::SourceRow { table, key, .. }) = foreign {
@@ -194,13 +194,13 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         }
     }
 
-    /// Renews the hold if that is due.
+    /// Renews the lease if a heartbeat is due.
     async fn keep(&mut self) -> Result<(), ConnectorError> {
-        if self.hold.silence() < self.hold.heartbeat() { Ok(()) } else { self.store(BTreeSet::new()).await.map(drop) }
+        if self.lease.silence() < self.lease.heartbeat() { Ok(()) } else { self.store(BTreeSet::new()).await.map(drop) }
     }
 
     async fn serve(&mut self, queue: &mut mpsc::Receiver<Job>, stop: &CancellationToken) -> Result<(), ConnectorError> {
-        let mut looks = tokio::time::interval(LOOK.min(self.hold.heartbeat()));
+        let mut looks = tokio::time::interval(CONFIRMATION_POLL_INTERVAL.min(self.lease.heartbeat()));
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let job = tokio::select! {
@@ -212,7 +212,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             // Before a request too: after a pause of this process, another connector may have changed everything.
             self.keep().await?;
             match job {
-                None => self.tend().await?,
+                None => self.maintain().await?,
                 // Its sender has given up, and may have sent newer requests since.
                 Some(job) if job.answer.is_closed() => {}
                 Some(job) => drop(job.answer.send(self.perform(&job.request).await?)),
@@ -278,13 +278,14 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         };
         if let Some(problem) = problem {
             let failure = format!("{call}: {problem}");
-            (self.tell)(ConnectorEvent::Trouble(failure.clone()));
+            (self.listener)(ConnectorEvent::Trouble(failure.clone()));
             self.position.last_failure = Some(failure);
         }
         self.position.last_call = Some(call);
     }
 
-    /// Suspends a user that is about to be removed. Afterwards, nothing would tell that this was still to be done.
+    /// Suspends a user that is about to be removed. After the removal, nothing would show that the suspension is still
+    /// missing.
     async fn deactivate(&mut self, id: &str) -> Result<Result<(), ClusterError>, ConnectorError> {
         let user = self.directory.get(id).filter(|resource| resource.kind() == ResourceKind::User);
         let Some(user) = user.filter(|_| self.holder.tables.suspends()) else { return Ok(Ok(())) };
@@ -303,46 +304,50 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         let version = self.position.version;
         let changes = rows.iter().map(|row| (row, self.holder.tables.change(&self.directory, row, version)));
         let mut zookie = String::new();
-        for (at, call) in in_calls(changes.collect()).into_iter().enumerate() {
+        for (at, call) in split_into_calls(changes.collect()).into_iter().enumerate() {
             // Each call with changes needs a position of its own.
             self.position.version += u64::from(at > 0);
             self.position.peer = Some(self.holder.server.peer());
             let progress = wire::SourceProgress { position: format!("change {version}"), ..Default::default() };
             let mark =
                 PositionUpdate { position: self.position.to_bytes(), settled_below: version, progress, complete_to: 0 };
-            zookie = self.hold.store(call, mark).await?.zookie;
+            zookie = self.lease.store(call, mark).await?.zookie;
         }
         Ok(zookie)
     }
 
     /// Does what no request asks for: suspensions that are missing, rows that are to be tried again, and a reconcile.
-    async fn tend(&mut self) -> Result<(), ConnectorError> {
+    async fn maintain(&mut self) -> Result<(), ConnectorError> {
         self.position.last_refusal = self.holder.server.last_refusal().or(self.position.last_refusal.take());
         for id in self.leavers.compare(&self.directory).await? {
             if let Err(error) = self.leavers.follow(&self.directory, &id).await {
-                (self.tell)(ConnectorEvent::Trouble(format!("the suspension of a user cannot be changed: {error}")));
+                (self.listener)(ConnectorEvent::Trouble(format!(
+                    "the suspension of a user cannot be changed: {error}"
+                )));
                 break;
             }
             self.keep().await?;
         }
-        if self.hold.counts().retries > 0 {
+        if self.lease.counts().retries > 0 {
             self.retry().await?;
         }
-        if self.hold.findings.incomplete {
+        if self.lease.findings.incomplete {
             let request = wire::ListSourcesRequest { source: self.source().to_owned() };
             let listed = self.holder.server.cluster.list(request).await?;
             if !listed.sources.iter().any(|source| source.confirmed) {
-                self.hold.findings.unconfirmed = self.directory.rows_before(self.position.round).count() as u64;
+                self.lease.findings.unconfirmed = self.directory.rows_before(self.position.round).count() as u64;
                 return Ok(());
             }
             if let Err(error) = self.remove_unsent().await? {
-                (self.tell)(ConnectorEvent::Trouble(format!("a user that did not come cannot be suspended: {error}")));
+                (self.listener)(ConnectorEvent::Trouble(format!(
+                    "a user that did not come cannot be suspended: {error}"
+                )));
                 return Ok(());
             }
         }
         let mut cursor = Vec::new();
         while !self.is_settled {
-            match self.hold.sweep(self.position.version, false, &mut cursor).await? {
+            match self.lease.sweep(self.position.version, false, &mut cursor).await? {
                 SweepResult::Done => self.is_settled = true,
                 SweepResult::More => {}
                 // Others wrote relationships that the source owns now; the findings say so.
@@ -355,7 +360,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
     /// Removes what the provider has not named in this round, which makes the source complete.
     async fn remove_unsent(&mut self) -> Result<Result<(), ClusterError>, ConnectorError> {
         let unsent: Vec<RowId> = self.directory.rows_before(self.position.round).collect();
-        for rows in unsent.chunks(USUAL_ROWS) {
+        for rows in unsent.chunks(PREFERRED_CALL_ROWS) {
             for row in rows {
                 match row {
                     RowId::User(id) | RowId::Group(id) => {
@@ -370,10 +375,10 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             let changed = self.directory.take_changed();
             self.store(changed).await?;
         }
-        self.hold.findings.incomplete = false;
-        self.hold.findings.unconfirmed = 0;
+        self.lease.findings.incomplete = false;
+        self.lease.findings.unconfirmed = 0;
         self.store(BTreeSet::new()).await?;
-        (self.tell)(ConnectorEvent::Note(format!(
+        (self.listener)(ConnectorEvent::Note(format!(
             "the source is complete; {} rows did not come, and were removed",
             unsent.len()
         )));
@@ -381,9 +386,10 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
     }
 
     async fn retry(&mut self) -> Result<(), ConnectorError> {
-        let mut request = wire::ReadSourceRowsRequest { only_unapplied: true, limit: READ_ROWS, ..Default::default() };
+        let mut request =
+            wire::ReadSourceRowsRequest { only_unapplied: true, limit: MAX_ROWS_PER_READ, ..Default::default() };
         loop {
-            let page = self.hold.rows(request.clone()).await?;
+            let page = self.lease.rows(request.clone()).await?;
             let handed_back = page.rows.iter().filter(|row| row.state() == wire::RowState::Retry);
             self.store(handed_back.filter_map(row_of).collect()).await?;
             if page.cursor.is_empty() {
@@ -396,7 +402,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
 
 /// Divides changes into calls. Where they do not fit into one, the connector may die between two: so those that shut
 /// somebody out come first, no membership is stored without its group, and memberships stay together if they can.
-fn in_calls(changes: Vec<(&RowId, wire::RowChange)>) -> Vec<Vec<wire::RowChange>> {
+fn split_into_calls(changes: Vec<(&RowId, wire::RowChange)>) -> Vec<Vec<wire::RowChange>> {
     let mut resources = Vec::new();
     let mut leaving = Vec::new();
     let mut staying = Vec::new();

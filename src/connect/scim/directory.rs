@@ -48,7 +48,7 @@ pub(super) enum RowId {
 }
 
 impl RowId {
-    pub(super) fn of(kind: ResourceKind, id: &str) -> Self {
+    pub(super) fn resource(kind: ResourceKind, id: &str) -> Self {
         match kind {
             ResourceKind::User => Self::User(id.to_owned()),
             ResourceKind::Group => Self::Group(id.to_owned()),
@@ -122,7 +122,7 @@ impl Directory {
         if let Some(manager) = resource.manager() {
             self.reports.entry(manager.to_owned()).or_default().insert(id.to_owned());
         }
-        self.changed.insert(RowId::of(resource.kind(), id));
+        self.changed.insert(RowId::resource(resource.kind(), id));
         self.resources.insert(id.to_owned(), resource);
     }
 
@@ -133,7 +133,7 @@ impl Directory {
             self.leave(&group, &member);
         }
         if let Some(resource) = self.unlist(id) {
-            self.changed.insert(RowId::of(resource.kind(), id));
+            self.changed.insert(RowId::resource(resource.kind(), id));
         }
     }
 
@@ -143,7 +143,7 @@ impl Directory {
             self.unique.remove(&(resource.kind(), name, value.to_lowercase()));
         }
         if let Some(manager) = resource.manager() {
-            take_out(&mut self.reports, manager, id);
+            remove_from_set(&mut self.reports, manager, id);
         }
         Some(resource)
     }
@@ -162,7 +162,7 @@ impl Directory {
             if members.is_empty() {
                 self.members.remove(group);
             }
-            take_out(&mut self.groups, member, group);
+            remove_from_set(&mut self.groups, member, group);
             self.changed.insert(RowId::membership(group, member));
         }
     }
@@ -184,7 +184,7 @@ impl Directory {
     pub(super) fn confirm(&mut self, id: &str) {
         if let Some(resource) = self.resources.get_mut(id).filter(|resource| resource.round < self.round) {
             resource.round = self.round;
-            self.changed.insert(RowId::of(resource.kind(), id));
+            self.changed.insert(RowId::resource(resource.kind(), id));
         }
     }
 
@@ -194,7 +194,7 @@ impl Directory {
         let memberships = self.members.iter().flat_map(move |(group, members)| {
             members.iter().filter(move |(_, of)| **of < round).map(move |(member, _)| RowId::membership(group, member))
         });
-        resources.map(|(id, resource)| RowId::of(resource.kind(), id)).chain(memberships)
+        resources.map(|(id, resource)| RowId::resource(resource.kind(), id)).chain(memberships)
     }
 
     /// The rows that changed since the last call.
@@ -204,7 +204,7 @@ impl Directory {
 }
 
 /// Removes `id` from the set at `key`, and the set if it is empty then.
-fn take_out(sets: &mut HashMap<String, BTreeSet<String>>, key: &str, id: &str) {
+fn remove_from_set(sets: &mut HashMap<String, BTreeSet<String>>, key: &str, id: &str) {
     if sets.get_mut(key).is_some_and(|set| set.remove(id) && set.is_empty()) {
         sets.remove(key);
     }

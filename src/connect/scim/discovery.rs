@@ -4,14 +4,14 @@
 use serde_json::{Value, json};
 
 use super::attributes::{Attribute, ENTERPRISE, ResourceKind, ValueType, named};
-use super::message::{PAGE, ScimResponse};
+use super::message::{MAX_PAGE_RESOURCES, ScimResponse};
 
 const CORE: &str = "urn:ietf:params:scim:schemas:core:2.0";
 
 /// The answer at `/endpoint` or `/endpoint/id`; `None` if there is nothing.
 pub(super) fn document(base: &str, endpoint: &str, id: Option<&str>) -> Option<ScimResponse> {
     let (kind, all) = match endpoint {
-        "ServiceProviderConfig" if id.is_none() => return Some(ScimResponse::of(features(base))),
+        "ServiceProviderConfig" if id.is_none() => return Some(ScimResponse::ok(features(base))),
         "ResourceTypes" => ("ResourceType", ResourceKind::ALL.map(resource_type).to_vec()),
         "Schemas" => ("Schema", schemas()),
         _ => return None,
@@ -35,7 +35,7 @@ fn features(base: &str) -> Value {
         "schemas": [format!("{CORE}:ServiceProviderConfig")],
         "patch": { "supported": true },
         "bulk": { "supported": false, "maxOperations": 0, "maxPayloadSize": 0 },
-        "filter": { "supported": true, "maxResults": PAGE },
+        "filter": { "supported": true, "maxResults": MAX_PAGE_RESOURCES },
         "changePassword": { "supported": false },
         "sort": { "supported": false },
         "etag": { "supported": true },

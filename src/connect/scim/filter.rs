@@ -9,9 +9,9 @@ use super::attributes::{Attribute, ENTERPRISE, ResourceKind, ValueType, named};
 use super::message::shown;
 
 /// The longest text. It also bounds the work for each resource.
-const TEXT_BYTES: usize = 4_096;
+const MAX_FILTER_BYTES: usize = 4_096;
 /// How deep parentheses nest at most.
-const DEPTH: usize = 16;
+const MAX_FILTER_DEPTH: usize = 16;
 
 /// Why a text is no filter or path.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -158,8 +158,8 @@ impl<'t> Parser<'t> {
         text: &'t str,
         read: impl FnOnce(&mut Self) -> Result<T, FilterError>,
     ) -> Result<T, FilterError> {
-        if text.len() > TEXT_BYTES {
-            return Err(FilterError::Syntax(format!("a filter or a path has at most {TEXT_BYTES} bytes")));
+        if text.len() > MAX_FILTER_BYTES {
+            return Err(FilterError::Syntax(format!("a filter or a path has at most {MAX_FILTER_BYTES} bytes")));
         }
         let mut parser = Self { kind, rest: text, depth: 0 };
         let found = read(&mut parser)?;
@@ -171,7 +171,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Takes `sign` if it comes next.
-    fn take(&mut self, sign: char) -> bool {
+    fn consume(&mut self, sign: char) -> bool {
         self.rest.trim_start().strip_prefix(sign).map(|rest| self.rest = rest).is_some()
     }
 
@@ -184,7 +184,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Takes `keyword` if it comes next.
-    fn take_word(&mut self, keyword: &str) -> bool {
+    fn consume_word(&mut self, keyword: &str) -> bool {
         let before = self.rest;
         let is_next = self.word().eq_ignore_ascii_case(keyword);
         self.rest = if is_next { self.rest } else { before };
@@ -202,7 +202,7 @@ impl<'t> Parser<'t> {
         mut part: impl FnMut(&mut Self) -> Result<Filter, FilterError>,
     ) -> Result<Filter, FilterError> {
         let mut parts = vec![part(self)?];
-        while self.take_word(keyword) {
+        while self.consume_word(keyword) {
             parts.push(part(self)?);
         }
         Ok(if parts.len() == 1 { parts.remove(0) } else { join(parts) })
@@ -211,27 +211,27 @@ impl<'t> Parser<'t> {
     /// Reads up to and including `end`.
     fn enclosed(&mut self, scope: Scope, end: char) -> Result<Filter, FilterError> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return Err(FilterError::Syntax(format!("parentheses nest more than {DEPTH} deep")));
+        if self.depth > MAX_FILTER_DEPTH {
+            return Err(FilterError::Syntax(format!("parentheses nest more than {MAX_FILTER_DEPTH} deep")));
         }
         let inner = self.any(scope)?;
         self.depth -= 1;
-        if self.take(end) { Ok(inner) } else { Err(self.expected(&end.to_string())) }
+        if self.consume(end) { Ok(inner) } else { Err(self.expected(&end.to_string())) }
     }
 
     fn term(&mut self, scope: Scope) -> Result<Filter, FilterError> {
-        if self.take_word("not") {
-            return if self.take('(') {
+        if self.consume_word("not") {
+            return if self.consume('(') {
                 Ok(Filter::Not(self.enclosed(scope, ')')?.into()))
             } else {
                 Err(self.expected("("))
             };
         }
-        if self.take('(') {
+        if self.consume('(') {
             return self.enclosed(scope, ')');
         }
         let path = self.path(scope)?;
-        if (path.filter.is_some() && path.part.is_none()) || self.take_word("pr") {
+        if (path.filter.is_some() && path.part.is_none()) || self.consume_word("pr") {
             return Ok(Filter::Present(path));
         }
         let (operator, is_negated) = self.operator()?;
@@ -257,7 +257,7 @@ impl<'t> Parser<'t> {
             ("lt", Operator::Order(Less, Less)),
             ("le", Operator::Order(Less, Equal)),
         ];
-        let found = OPERATORS.into_iter().find(|(word, _)| self.take_word(word));
+        let found = OPERATORS.into_iter().find(|(word, _)| self.consume_word(word));
         found.map(|(word, operator)| (operator, word == "ne")).ok_or_else(|| self.expected("an operator such as eq"))
     }
 
@@ -294,11 +294,11 @@ impl<'t> Parser<'t> {
                 parents.push(std::mem::replace(&mut attribute, inner));
             }
         }
-        if !attribute.is_list || part.is_some() || !self.take('[') {
+        if !attribute.is_list || part.is_some() || !self.consume('[') {
             return Ok(Path { parents, attribute, filter: None, part });
         }
         let filter = Some(self.enclosed(attribute.parts(), ']')?.into());
-        if self.take('.') {
+        if self.consume('.') {
             let name = self.word();
             part = Some(named(attribute.parts(), name).ok_or_else(|| unknown(name))?);
         }
@@ -312,7 +312,7 @@ impl<'t> Parser<'t> {
         match (behind(ENTERPRISE), behind(self.kind.urn())) {
             (Some((_, rest)), _) => [ENTERPRISE].into_iter().chain(split(rest.trim_start_matches(':'))).collect(),
             (None, Some((_, rest))) => split(rest.trim_start_matches(':')).collect(),
-            // Entra leaves out the schema of this one.
+            // Entra leaves out the schema of `manager`.
             (None, None) if word.eq_ignore_ascii_case("manager") => vec![ENTERPRISE, word],
             (None, None) => split(word).collect(),
         }

@@ -14,12 +14,12 @@ use super::tables::ScimTables;
 use crate::cluster_api::ClusterResult;
 
 /// The time between two comparisons, and that after a failure.
-const COMPARE_EVERY: Duration = Duration::from_secs(300);
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// What shuts a leaver out beyond the relationships of a source. Suspensions are those of this source alone.
 pub trait RevocationApi: Send + Sync + 'static {
-    /// The subjects that it has suspended.
+    /// The subjects that `source` has suspended.
     fn suspended(&self, source: &str) -> impl Future<Output = ClusterResult<Vec<ObjectRef>>> + Send;
     /// Suspends a subject, and returns a zookie with that.
     fn suspend(&self, source: &str, subject: &ObjectRef) -> impl Future<Output = ClusterResult<String>> + Send;
@@ -50,15 +50,15 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
             return Ok(Vec::new());
         }
         self.suspended = self.cluster.suspended(self.source).await?.into_iter().collect();
-        self.next_comparison = Instant::now() + COMPARE_EVERY;
+        self.next_comparison = Instant::now() + COMPARISON_INTERVAL;
         let differs = |user: &Resource| {
             self.subject(directory, user).is_some_and(|subject| self.suspended.contains(&subject) == user.is_active)
         };
         Ok(directory.all(ResourceKind::User).filter(|(_, user)| differs(user)).map(|(id, _)| id.to_owned()).collect())
     }
 
-    /// The subject whose suspension `user` decides. One without a valid id is none that anybody can ask about. And a row
-    /// from before a restore may say that a leaver is active.
+    /// The subject whose suspension `user` decides. There is none without a valid id, since nobody can ask about such a
+    /// subject; nor for a row from before a restore, which may say that a leaver is active.
     fn subject(&self, directory: &Directory, user: &Resource) -> Option<ObjectRef> {
         let counts = !user.is_active || user.round == directory.round;
         self.tables.suspended(directory, user).ok()?.filter(|_| counts)
@@ -74,7 +74,7 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
                 self.suspended.remove(&subject);
                 None
             }),
-            // Also if it is suspended already: somebody may have resumed it by hand.
+            // Suspends again even if the subject is known as suspended: somebody may have resumed it by hand.
             false => {
                 self.suspended.insert(subject.clone());
                 self.cluster.suspend(self.source, &subject).await.map(Some)

@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 /// The most resources in a page.
-pub(super) const PAGE: usize = 1_000;
+pub(super) const MAX_PAGE_RESOURCES: usize = 1_000;
 
 /// A request of the provider.
 #[derive(Debug, Clone, Default)]
@@ -40,13 +40,13 @@ impl ScimResponse {
         Self { status, body: None, etag: None, location: None }
     }
 
-    pub(super) fn of(body: Value) -> Self {
+    pub(super) fn ok(body: Value) -> Self {
         Self { body: Some(body), ..Self::empty(StatusCode::OK) }
     }
 
     /// A page of `total` results that begins at `start`, counted from 1.
     pub(super) fn list(resources: Vec<Value>, start: usize, total: usize) -> Self {
-        Self::of(json!({
+        Self::ok(json!({
             "schemas": ["urn:ietf:params:scim:api:messages:2.0:ListResponse"],
             "totalResults": total,
             "startIndex": start,

@@ -10,13 +10,13 @@ use super::attributes::{ENTERPRISE, ResourceKind};
 use super::directory::{Directory, Resource, RowId};
 use super::discovery;
 use super::filter::{Filter, Path};
-use super::message::{PAGE, ScimError, ScimRequest, ScimResponse, field, shown};
+use super::message::{MAX_PAGE_RESOURCES, ScimError, ScimRequest, ScimResponse, field, shown};
 use super::patch::Draft;
 use super::tables::{ScimTables, content};
 
-const USUAL_PAGE: usize = 100;
+const DEFAULT_PAGE_RESOURCES: usize = 100;
 /// The most attributes that a request asks for, or excludes.
-const SELECTED: usize = 100;
+const MAX_SELECTED_ATTRIBUTES: usize = 100;
 /// What a resource may still grow by after it was accepted: its version and its round get more digits.
 const SPARE_BYTES: usize = 64;
 
@@ -96,7 +96,7 @@ impl Operations<'_> {
                 self.delete(id);
                 return Ok(ScimResponse::empty(StatusCode::NO_CONTENT));
             }
-            Method::PUT => self.write(kind, id, Draft::of(kind, &body(request)?)?)?,
+            Method::PUT => self.write(kind, id, Draft::from_document(kind, &body(request)?)?)?,
             Method::PATCH => {
                 let members: Vec<&str> = self.directory.members(id).collect();
                 self.write(kind, id, Draft::patched(kind, &resource.attributes, &members, &body(request)?)?)?;
@@ -105,7 +105,7 @@ impl Operations<'_> {
         }
         let status = match request.method {
             Method::GET if is_known => StatusCode::NOT_MODIFIED,
-            // Its members may be many, and nobody asked for them.
+            // A group may have many members, and the request did not ask for them.
             Method::PATCH if kind == ResourceKind::Group && query.paths("attributes").is_empty() => {
                 StatusCode::NO_CONTENT
             }
@@ -119,9 +119,9 @@ impl Operations<'_> {
         if self.directory.get(id).is_some() {
             return Ok(());
         }
-        self.write(kind, id, Draft::of(kind, &body(request)?)?)?;
-        // Only now can its rows be derived. A later change with such a problem is not refused, since it may also shut
-        // somebody out: the row gives nothing then, and is listed.
+        self.write(kind, id, Draft::from_document(kind, &body(request)?)?)?;
+        // Only now can the new resource's rows be derived. A later change with such a problem is not refused, since it
+        // may also shut somebody out: the row gives nothing then, and is listed.
         self.check_mapping(kind, id).map_err(|problem| {
             self.directory.remove(id);
             self.directory.take_changed();
@@ -134,9 +134,9 @@ impl Operations<'_> {
 
     fn check_mapping(&self, kind: ResourceKind, id: &str) -> Result<(), String> {
         let resource = self.directory.get(id).expect("it was just written");
-        self.tables.relationships(self.directory, &RowId::of(kind, id)).transpose()?;
+        self.tables.relationships(self.directory, &RowId::resource(kind, id)).transpose()?;
         self.tables.suspended(self.directory, resource)?;
-        self.tables.of_membership(self.directory, id, resource).map(drop)
+        self.tables.membership_relationships(self.directory, id, resource).map(drop)
     }
 
     /// Creates or changes a resource.
@@ -205,10 +205,10 @@ impl Operations<'_> {
             let value = shown(resource.attributes[name].as_str().unwrap_or_default());
             return Err(ScimError::taken(format!("the {kind} {other} has the {name} {value:?} already, in some case")));
         }
-        let most = limits::ROW_CONTENT_BYTES - SPARE_BYTES;
+        let max_bytes = limits::ROW_CONTENT_BYTES - SPARE_BYTES;
         match content(resource).len() {
-            bytes if bytes > most => {
-                let detail = format!("the attributes of this {kind} have {bytes} bytes; send at most {most}");
+            bytes if bytes > max_bytes => {
+                let detail = format!("the attributes of this {kind} have {bytes} bytes; send at most {max_bytes}");
                 Err(ScimError::invalid("invalidValue", detail))
             }
             _ => Ok(()),
@@ -233,7 +233,7 @@ impl Operations<'_> {
 
     fn search(&mut self, kinds: &[ResourceKind], parameters: &Parameters) -> Result<ScimResponse, ScimError> {
         let start = parameters.number("startIndex")?.unwrap_or(1).max(1);
-        let count = parameters.number("count")?.unwrap_or(USUAL_PAGE).min(PAGE);
+        let count = parameters.number("count")?.unwrap_or(DEFAULT_PAGE_RESOURCES).min(MAX_PAGE_RESOURCES);
         let mut found = Vec::new();
         let mut errors = Vec::new();
         for kind in kinds {
@@ -314,7 +314,7 @@ impl Operations<'_> {
         select(&mut document, &excluded, false);
         document["id"] = id.into();
         document["schemas"] = [kind.urn()].into_iter().chain(document.get(ENTERPRISE).map(|_| ENTERPRISE)).collect();
-        ScimResponse { etag: Some(etag(resource)), location: self.location(id), ..ScimResponse::of(document) }
+        ScimResponse { etag: Some(etag(resource)), location: self.location(id), ..ScimResponse::ok(document) }
     }
 }
 
@@ -376,6 +376,10 @@ impl Parameters {
         let Some(value) = field(&self.0, name) else { return Vec::new() };
         let texts =
             value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str);
-        texts.flat_map(|text| text.split(',')).filter(|path| !path.trim().is_empty()).take(SELECTED).collect()
+        texts
+            .flat_map(|text| text.split(','))
+            .filter(|path| !path.trim().is_empty())
+            .take(MAX_SELECTED_ATTRIBUTES)
+            .collect()
     }
 }

@@ -10,11 +10,11 @@ use super::filter::{Filter, FilterError, Path};
 use super::message::{ScimError, field, shown};
 
 /// The most operations in one request: one for each member that a request can change at once.
-const OPERATIONS: usize = 20_000;
+const MAX_OPERATIONS: usize = 20_000;
 /// The most elements of a list other than members.
-const ELEMENTS: usize = 1_000;
+const MAX_ELEMENTS: usize = 1_000;
 /// How many members the filters of one request may look at, unless they name them.
-const FILTERED_MEMBERS: usize = 1_000_000;
+const MAX_FILTERED_MEMBERS: usize = 1_000_000;
 
 /// What a user or a group is to become.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ enum Operation {
 
 impl Draft {
     /// Reads a whole document.
-    pub(super) fn of(kind: ResourceKind, document: &Value) -> Result<Self, ScimError> {
+    pub(super) fn from_document(kind: ResourceKind, document: &Value) -> Result<Self, ScimError> {
         let mut attributes = read_object(kind.attributes(), document)?;
         let members = attributes.remove("members").unwrap_or_default();
         let added = ids(members.as_array().map_or(&[], Vec::as_slice));
@@ -52,15 +52,19 @@ impl Draft {
         members: &[&str],
         request: &Value,
     ) -> Result<Self, ScimError> {
-        let operations = field(request, "Operations").and_then(Value::as_array).filter(|all| all.len() <= OPERATIONS);
+        let operations =
+            field(request, "Operations").and_then(Value::as_array).filter(|all| all.len() <= MAX_OPERATIONS);
         let operations = operations.ok_or_else(|| {
-            ScimError::invalid("invalidSyntax", format!("Operations must be a list of at most {OPERATIONS} operations"))
+            ScimError::invalid(
+                "invalidSyntax",
+                format!("Operations must be a list of at most {MAX_OPERATIONS} operations"),
+            )
         })?;
         let mut draft = Self { attributes: read_object(kind.attributes(), attributes)?, ..Self::default() };
         for operation in operations {
             draft.perform(kind, members, operation)?;
         }
-        // This drops what has become empty.
+        // Reading the attributes again drops those that have become empty.
         draft.attributes = read_object(kind.attributes(), &Value::Object(draft.attributes))?;
         draft.named(kind, "mutability")
     }
@@ -114,7 +118,7 @@ impl Draft {
         let gone = match (op, &path.filter) {
             (Operation::Add, _) => BTreeSet::new(),
             (Operation::Remove | Operation::Replace, Some(filter)) => self.matching(filter, members)?,
-            // Entra names those that go in the value, which would otherwise mean all.
+            // Entra lists the members to remove in the value; without a value, all members are removed.
             (Operation::Remove, None) if !value.is_null() => named.clone(),
             (Operation::Remove | Operation::Replace, None) => {
                 self.clears_members = true;
@@ -138,7 +142,7 @@ impl Draft {
             None => members.iter().copied().chain(self.added.iter().map(String::as_str)).collect(),
         };
         self.filtered += candidates.len();
-        if self.filtered > FILTERED_MEMBERS {
+        if self.filtered > MAX_FILTERED_MEMBERS {
             return Err(ScimError::invalid("tooMany", "name the members that go: members[value eq \"ID\"]"));
         }
         Ok(candidates.into_iter().filter(|id| filter.matches(&json!({ "value": id }))).map(str::to_owned).collect())
@@ -154,7 +158,7 @@ impl Draft {
         }
         let before = object.remove(path.attribute.name).unwrap_or_default();
         let after = changed_list(op, path, value, path.attribute.read_all(&before)?)?;
-        if after.len() > ELEMENTS {
+        if after.len() > MAX_ELEMENTS {
             return Err(ScimError::invalid("invalidValue", format!("{} has too many values", path.attribute.name)));
         }
         object.insert(path.attribute.name.to_owned(), after.into());
@@ -197,7 +201,7 @@ fn changed_list(op: Operation, path: &Path, value: &Value, mut list: Vec<Value>)
     match (op, &path.filter, path.part) {
         (Operation::Replace, None, None) => return path.attribute.read_all(value),
         (Operation::Add, None, None) => {
-            for element in path.attribute.read_all(value)?.into_iter().take(ELEMENTS + 1) {
+            for element in path.attribute.read_all(value)?.into_iter().take(MAX_ELEMENTS + 1) {
                 if !list.contains(&element) {
                     list.push(element);
                 }
@@ -212,9 +216,9 @@ fn changed_list(op: Operation, path: &Path, value: &Value, mut list: Vec<Value>)
             let mut meant: Vec<usize> = (0..list.len()).filter(|at| is_meant(&list[*at])).collect();
             // Entra sets `emails[type eq "work"].value` whether or not there is such an address.
             if meant.is_empty() && op != Operation::Remove {
-                let said = path.filter.iter().flat_map(|filter| filter.equalities());
+                let message = path.filter.iter().flat_map(|filter| filter.equalities());
                 meant.push(list.len());
-                list.push(Value::Object(said.map(|(name, value)| (name.to_owned(), value.clone())).collect()));
+                list.push(Value::Object(message.map(|(name, value)| (name.to_owned(), value.clone())).collect()));
             }
             for at in meant {
                 let element = list[at].as_object_mut().expect("the elements of all lists are objects");

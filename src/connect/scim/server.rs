@@ -34,18 +34,18 @@ use crate::tls::decode;
 /// The path that all others are below.
 const BASE: &str = "/scim/v2";
 /// The largest body: 20,000 members with long names.
-const BODY_BYTES: usize = 8 << 20;
+const MAX_BODY_BYTES: usize = 8 << 20;
 /// The most requests whose bodies are in memory; others wait.
-const AT_ONCE: usize = 64;
-const BODY_TIME: Duration = Duration::from_secs(30);
+const MAX_CONCURRENT_REQUESTS: usize = 64;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for a connector to hold the source, and the time between two attempts.
-const TAKEOVER: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(100);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long an attempt that has begun may take beyond that.
-const LAST_ANSWER: Duration = Duration::from_secs(30);
+const LAST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two readings of the token and the certificate.
-const RELOAD: Duration = Duration::from_secs(10);
-const SHORTEST_TOKEN: usize = 32;
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_TOKEN_BYTES: usize = 32;
 
 /// Headers between connectors: the request was passed on, and creates this id; it was tried before; the response is
 /// only that the connector does not hold the source.
@@ -81,9 +81,9 @@ impl BearerTokens {
         let bytes = text_encoding::bytes_from_file(&self.file).map_err(|error| refuse(error.to_string()))?;
         let text = String::from_utf8_lossy(&bytes);
         let tokens: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        if tokens.is_empty() || tokens.iter().any(|token| token.len() < SHORTEST_TOKEN) {
+        if tokens.is_empty() || tokens.iter().any(|token| token.len() < MIN_TOKEN_BYTES) {
             let problem = format!(
-                "each line is a token of at least {SHORTEST_TOKEN} characters; `openssl rand -hex 32` makes one"
+                "each line is a token of at least {MIN_TOKEN_BYTES} characters; `openssl rand -hex 32` makes one"
             );
             return Err(refuse(problem));
         }
@@ -160,7 +160,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         let awaits = mapping.scim().is_some_and(|scim| scim.await_enforced);
         let claim = claim.clone();
         let is_holder = watch::Sender::new(false);
-        let places = Semaphore::new(AT_ONCE);
+        let places = Semaphore::new(MAX_CONCURRENT_REQUESTS);
         Ok((
             Arc::new(Self {
                 cluster,
@@ -197,16 +197,21 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     }
 
     /// Serves until `stop`, with the tokens and the certificate that are in their files.
-    pub(super) async fn serve(self: &Arc<Self>, port: HttpListener, tell: EventListener<'_>, stop: &CancellationToken) {
+    pub(super) async fn serve(
+        self: &Arc<Self>,
+        port: HttpListener,
+        listener: EventListener<'_>,
+        stop: &CancellationToken,
+    ) {
         let server = Arc::clone(self);
         let router = Router::new().fallback(move |request: Request<Body>| async move { server.respond(request).await });
         let reload = async {
             loop {
-                tokio::time::sleep(RELOAD).await;
+                tokio::time::sleep(RELOAD_INTERVAL).await;
                 let certificate = self.endpoint.certificate.as_ref().and_then(|certificate| certificate.reload().err());
                 let tokens = self.endpoint.tokens.reload().err().map(|error| error.to_string());
                 for problem in tokens.into_iter().chain(certificate.map(|error| error.to_string())) {
-                    tell(ConnectorEvent::Trouble(format!("{problem}; what was read before stays in use")));
+                    listener(ConnectorEvent::Trouble(format!("{problem}; what was read before stays in use")));
                 }
             }
         };
@@ -229,11 +234,11 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             return to_http(ScimError::new(StatusCode::UNAUTHORIZED, detail).into());
         }
         let _place = self.places.acquire().await;
-        let request = match tokio::time::timeout(BODY_TIME, axum::body::to_bytes(body, BODY_BYTES)).await {
+        let request = match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await {
             Ok(Ok(body)) => read(&head, body),
             Ok(Err(_)) => Err(ScimError::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("the body is cut off, or has more than {BODY_BYTES} bytes"),
+                format!("the body is cut off, or has more than {MAX_BODY_BYTES} bytes"),
             )),
             Err(_) => Err(ScimError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")),
         };
@@ -245,18 +250,18 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
 
     /// Tries until some connector has answered.
     async fn deliver(&self, head: &Parts, mut request: ScimRequest) -> Response<Body> {
-        let deadline = Instant::now() + TAKEOVER;
+        let deadline = Instant::now() + TAKEOVER_TIMEOUT;
         let is_passed_on = head.headers.contains_key(NEW_ID);
         loop {
             let is_holder = *self.is_holder.borrow();
             let attempt = async {
                 match (is_holder, is_passed_on) {
                     (true, _) => self.perform(&request).await,
-                    (false, false) => self.pass_on(head, &request).await,
+                    (false, false) => self.forward(head, &request).await,
                     (false, true) => Err(NoResponse::NotSent),
                 }
             };
-            match tokio::time::timeout_at(deadline + LAST_ANSWER, attempt).await {
+            match tokio::time::timeout_at(deadline + LAST_ATTEMPT_TIMEOUT, attempt).await {
                 Ok(Ok(response)) => return response,
                 Ok(Err(NoResponse::NotSent)) => {}
                 Ok(Err(NoResponse::Unknown)) | Err(_) => request.is_repeated = true,
@@ -270,7 +275,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 response.headers_mut().insert(NOT_HELD, outcome);
                 return response;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -295,7 +300,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         Ok(to_http(response))
     }
 
-    async fn pass_on(&self, head: &Parts, request: &ScimRequest) -> Result<Response<Body>, NoResponse> {
+    async fn forward(&self, head: &Parts, request: &ScimRequest) -> Result<Response<Body>, NoResponse> {
         let holder = async {
             let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() }).await.ok()?;
             let source = listed.sources.into_iter().find(|source| source.held && source.holder != self.claim.holder)?;

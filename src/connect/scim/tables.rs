@@ -112,13 +112,13 @@ impl ScimTables {
             }
             RowId::Membership { group, member } => {
                 directory.membership(group, member)?;
-                Some(self.of_membership(directory, group, directory.get(member)?))
+                Some(self.membership_relationships(directory, group, directory.get(member)?))
             }
         }
     }
 
     /// What `member` gives as a member of `group`.
-    pub(super) fn of_membership(
+    pub(super) fn membership_relationships(
         &self,
         directory: &Directory,
         group: &str,

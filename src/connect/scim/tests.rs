@@ -245,7 +245,7 @@ fn a_request_takes_effect_whole_or_says_why_not() {
     }
     assert_eq!(provider.team(), ["ada", "bob"]);
     let (status, error) = provider.send("POST /Users", "new", &json!({ "userName": "a", "externalId": "a b" }));
-    assert!(status == 400 && error["detail"].as_str().is_some_and(|said| said.contains("|escape")), "{error}");
+    assert!(status == 400 && error["detail"].as_str().is_some_and(|message| message.contains("|escape")), "{error}");
     let (status, _) = provider.send("PUT /Users/ada", "", &json!({ "userName": "a", "externalId": "a b" }));
     assert_eq!((status, provider.team()), (200, vec!["bob".to_owned()]), "what a row cannot give, it gives no longer");
 }

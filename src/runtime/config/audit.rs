@@ -143,7 +143,7 @@ impl AuditSection {
             let required = self.required;
             return Ok(Some(AuditOptions { target, collector, instance, required, policy, ..AuditOptions::default() }));
         }
-        // Whoever sets these relies on lines.
+        // Whoever sets these keys relies on the audit log, so they are refused while it is off.
         match [("audit.required", self.required), ("audit.types", !policy.types.is_empty())].iter().find(|it| it.1) {
             Some((key, _)) => Err(invalid(key, "is set, but there is no audit log; set audit.file or audit.endpoint")),
             None => Ok(None),

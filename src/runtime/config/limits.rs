@@ -64,22 +64,22 @@ fn default_evaluations() -> usize {
 }
 
 impl LimitsSection {
-    /// The allowance of all clients of the node together.
+    /// The rate limits of all clients of the node together.
     #[must_use]
     pub fn of_node(&self) -> RateLimits {
-        allowance(self.rate, self.concurrent_requests)
+        rate_limits(self.rate, self.concurrent_requests)
     }
 
-    /// The allowance of one key, unless the key file sets another.
+    /// The rate limits of one key, unless the key file sets others.
     #[must_use]
     pub fn of_key(&self) -> RateLimits {
-        allowance(self.rate_per_key, self.concurrent_requests_per_key)
+        rate_limits(self.rate_per_key, self.concurrent_requests_per_key)
     }
 
-    /// The allowance of all clients together in each store except the default one.
+    /// The rate limits of all clients together in each store except the default one.
     #[must_use]
     pub fn of_store(&self) -> RateLimits {
-        allowance(self.rate_per_store, 0)
+        rate_limits(self.rate_per_store, 0)
     }
 
     /// The limit of client connections from one address.
@@ -116,14 +116,14 @@ impl LimitsSection {
                 return Err(invalid(key, format!("is {rate}; use 0 to 1000000")));
             }
         }
-        for (key, value, most) in [
+        for (key, value, max_value) in [
             ("limits.concurrent_evaluations", self.concurrent_evaluations, 1_024),
             ("limits.waiting_writes", self.waiting_writes, 1_000_000),
             ("limits.connections", self.connections, 1_000_000),
             ("limits.watches", self.watches, 1_000_000),
         ] {
-            if !(1..=most).contains(&value) {
-                return Err(invalid(key, format!("is {value}; use 1 to {most}")));
+            if !(1..=max_value).contains(&value) {
+                return Err(invalid(key, format!("is {value}; use 1 to {max_value}")));
             }
         }
         Ok(())
@@ -131,6 +131,6 @@ impl LimitsSection {
 }
 
 /// Converts limits in which 0 means no limit.
-fn allowance(rate: u32, concurrent: u32) -> RateLimits {
+fn rate_limits(rate: u32, concurrent: u32) -> RateLimits {
     RateLimits { rate: NonZeroU32::new(rate), burst: None, concurrent: NonZeroU32::new(concurrent) }
 }

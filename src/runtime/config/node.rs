@@ -193,19 +193,19 @@ impl NodeOverrides {
 
 /// Describes a parser error without any value: the parser's messages quote values, which may be secrets.
 fn problem(error: &toml::de::Error, text: &str) -> String {
-    let said = error.message().replace('\n', " ");
-    if let Some(about) = said.strip_prefix("unknown field") {
+    let message = error.message().replace('\n', " ");
+    if let Some(about) = message.strip_prefix("unknown field") {
         return format!("unknown key{about}");
     }
-    if said == "duplicate key" {
+    if message == "duplicate key" {
         return "this key or section is given twice; keep one of them".to_owned();
     }
     // The end of serde's messages, after the value, names what it expected. That part consists only of the types of
     // keys. The types of this module say how a value is written, and do not quote it.
-    let types = said.rsplit_once(", expected ").map(|(_, types)| types).filter(|types| *types != "nothing");
+    let types = message.rsplit_once(", expected ").map(|(_, types)| types).filter(|types| *types != "nothing");
     let expected = match types {
         Some(types) => format!("; expected {}", in_words(types)),
-        None if said.starts_with(FORM) => format!("; {said}"),
+        None if message.starts_with(FORM) => format!("; {message}"),
         None => String::new(),
     };
     if text.parse::<toml::Table>().is_err() {

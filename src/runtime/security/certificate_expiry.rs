@@ -67,7 +67,7 @@ pub(super) fn doubt(
 }
 
 /// The first expiry of these certificates, as time since 1970. Certificates that are unusable for TLS are ignored.
-pub(super) fn first_end(certificates: &[CertificateDer<'static>]) -> Option<Duration> {
+pub(super) fn first_expiry(certificates: &[CertificateDer<'static>]) -> Option<Duration> {
     let end = |one: &CertificateDer<'static>| {
         let alone = std::slice::from_ref(one);
         // At that time, the verifier reports the expiry before any other problem.
@@ -135,7 +135,7 @@ mod tests {
                 Issuer::new(params(at(20), true), KeyPair::from_pem(&between_key.serialize_pem()).expect("a key"));
             params(until, false).signed_by(&own, &issuer).expect("a certificate").der().clone()
         };
-        let ends = |chain: &[CertificateDer<'static>]| first_end(chain);
+        let ends = |chain: &[CertificateDer<'static>]| first_expiry(chain);
         assert_eq!(ends(&[leaf(at(3)), between.der().clone()]), Some(at(3)));
         assert_eq!(ends(&[leaf(at(30)), between.der().clone()]), Some(at(20)), "what it hangs on ends before it");
         assert_eq!(ends(&[root.der().clone(), between.der().clone()]), Some(at(20)));

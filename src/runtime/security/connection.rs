@@ -27,8 +27,8 @@ const READER_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub struct Connection {
     io: ServerStream,
-    place: ConnectionSlot,
-    opening: Option<FirstRequestTimer>,
+    slot: ConnectionSlot,
+    first_request: Option<FirstRequestTimer>,
     received: u64,
     /// The timer that runs while nothing can be sent.
     stalled: Option<Pin<Box<Sleep>>>,
@@ -42,20 +42,20 @@ struct FirstRequestTimer {
 }
 
 impl Connection {
-    pub(super) fn new(io: ServerStream, place: ConnectionSlot, protocol: Protocol) -> Self {
-        let patience = match protocol {
+    pub(super) fn new(io: ServerStream, slot: ConnectionSlot, protocol: Protocol) -> Self {
+        let first_request_timeout = match protocol {
             Protocol::Http2 => FIRST_CALL_TIMEOUT,
             Protocol::Http1 => FIRST_PAGE_TIMEOUT,
         };
         let timer = Box::pin(sleep(FIRST_BYTES_TIMEOUT));
-        let opening = FirstRequestTimer { timer, first_request_by: Instant::now() + patience };
-        Self { io, place, opening: Some(opening), received: 0, stalled: None }
+        let first_request = FirstRequestTimer { timer, first_request_by: Instant::now() + first_request_timeout };
+        Self { io, slot, first_request: Some(first_request), received: 0, stalled: None }
     }
 
     /// The connection's handle at its listener.
     #[must_use]
     pub fn handle(&self) -> &ConnectionHandle {
-        self.place.handle()
+        self.slot.handle()
     }
 
     fn check(&self, context: &mut Context<'_>) -> io::Result<()> {
@@ -69,26 +69,26 @@ impl Connection {
 
     /// Called while nothing arrives: ready with an error if the first request is too late.
     fn wait_for_request(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let Some(opening) = &mut self.opening else { return Poll::Pending };
+        let Some(first_request) = &mut self.first_request else { return Poll::Pending };
         loop {
-            if self.place.handle().has_asked() {
-                self.opening = None;
+            if self.slot.handle().has_asked() {
+                self.first_request = None;
                 return Poll::Pending;
             }
-            ready!(opening.timer.as_mut().poll(context));
-            if self.received < FIRST_BYTES || Instant::now() >= opening.first_request_by {
-                self.place.handle().end(CloseReason::Silent);
+            ready!(first_request.timer.as_mut().poll(context));
+            if self.received < FIRST_BYTES || Instant::now() >= first_request.first_request_by {
+                self.slot.handle().end(CloseReason::Silent);
                 return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "no request arrived in time"));
             }
-            opening.timer = Box::pin(sleep_until(opening.first_request_by));
+            first_request.timer = Box::pin(sleep_until(first_request.first_request_by));
         }
     }
 
-    /// Returns `wrote`, or an error if nothing could be written for too long.
-    fn judge<T>(&mut self, wrote: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
-        if wrote.is_ready() {
+    /// Returns `outcome`, or an error if nothing could be written for too long.
+    fn limit_stall<T>(&mut self, outcome: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if outcome.is_ready() {
             self.stalled = None;
-            return wrote;
+            return outcome;
         }
         let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep(READER_TIMEOUT)));
         ready!(timer.as_mut().poll(context));
@@ -115,8 +115,8 @@ impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.check(context)?;
-        let wrote = Pin::new(&mut this.io).poll_write(context, bytes);
-        this.judge(wrote, context)
+        let outcome = Pin::new(&mut this.io).poll_write(context, bytes);
+        this.limit_stall(outcome, context)
     }
 
     fn poll_write_vectored(
@@ -126,8 +126,8 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.check(context)?;
-        let wrote = Pin::new(&mut this.io).poll_write_vectored(context, slices);
-        this.judge(wrote, context)
+        let outcome = Pin::new(&mut this.io).poll_write_vectored(context, slices);
+        this.limit_stall(outcome, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -138,14 +138,14 @@ impl AsyncWrite for Connection {
         let this = self.get_mut();
         this.check(context)?;
         let flushed = Pin::new(&mut this.io).poll_flush(context);
-        this.judge(flushed, context)
+        this.limit_stall(flushed, context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.check(context)?;
         let shut = Pin::new(&mut this.io).poll_shutdown(context);
-        this.judge(shut, context)
+        this.limit_stall(shut, context)
     }
 }
 
@@ -173,10 +173,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("the system takes it");
         let (taken, from) = listener.accept().await.expect("it is there");
-        (Connection::new(ServerStream::Left(taken), place(from), protocol), client)
+        (Connection::new(ServerStream::Left(taken), slot(from), protocol), client)
     }
 
-    fn place(from: SocketAddr) -> ConnectionSlot {
+    fn slot(from: SocketAddr) -> ConnectionSlot {
         let admission = Admission::new("test", ConnectionLimits { most: 1, most_from_one: None });
         admission.admit(from).expect("room")
     }
@@ -199,9 +199,9 @@ mod tests {
             (Protocol::Http1, FIRST_BYTES, FIRST_PAGE_TIMEOUT),
         ] {
             let (mut taken, mut client) = connect(protocol).await;
-            let said = vec![0; bytes as usize];
-            client.write_all(&said).await.expect("the other side is there");
-            taken.read_exact(&mut vec![0; said.len()]).await.expect("it was said");
+            let message = vec![0; bytes as usize];
+            client.write_all(&message).await.expect("the other side is there");
+            taken.read_exact(&mut vec![0; message.len()]).await.expect("it was said");
             assert_eq!(borne(&mut taken).await, expected, "{protocol:?} after {bytes} bytes");
             taken.write_all(b"late").await.expect_err("it has ended");
         }

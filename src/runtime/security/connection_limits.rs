@@ -115,14 +115,14 @@ impl Admission {
             && address.open >= most
         {
             let oldest = address.strangers.first().copied();
-            if !self.give_way(&mut table, oldest) {
+            if !self.evict(&mut table, oldest) {
                 self.refuse(&mut table, CloseReason::AddressFull, from);
                 return None;
             }
         }
         if table.open >= self.limits.most {
             let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
-            if !self.give_way(&mut table, oldest) {
+            if !self.evict(&mut table, oldest) {
                 self.refuse(&mut table, CloseReason::Full, from);
                 return None;
             }
@@ -130,7 +130,7 @@ impl Admission {
         let number = table.next;
         table.next += 1;
         table.open += 1;
-        let ticket = Arc::new(ConnectionEntry {
+        let entry = Arc::new(ConnectionEntry {
             number,
             from,
             admission: Arc::clone(self),
@@ -144,21 +144,21 @@ impl Admission {
         let address = table.by_address.entry(network).or_default();
         address.open += 1;
         address.strangers.insert(number);
-        table.strangers.insert(number, Arc::clone(&ticket));
+        table.strangers.insert(number, Arc::clone(&entry));
         METRICS.connections.get_or_create(&ConnectionLabels { listener: self.listener }).inc();
-        Some(ConnectionSlot(ConnectionHandle(ticket)))
+        Some(ConnectionSlot(ConnectionHandle(entry)))
     }
 
     /// Closes the oldest stranger, because the system has no room for one more connection.
     pub(super) fn make_room(&self) {
         let mut table = self.table.lock();
         let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
-        self.give_way(&mut table, oldest);
+        self.evict(&mut table, oldest);
     }
 
-    fn give_way(&self, table: &mut ConnectionTable, number: Option<u64>) -> bool {
-        let Some(ticket) = number.and_then(|number| table.strangers.get(&number)).cloned() else { return false };
-        if table.may_tell() {
+    fn evict(&self, table: &mut ConnectionTable, number: Option<u64>) -> bool {
+        let Some(entry) = number.and_then(|number| table.strangers.get(&number)).cloned() else { return false };
+        if table.may_warn() {
             log_warn!(
                 listener = self.listener,
                 most = self.limits.most,
@@ -166,13 +166,13 @@ impl Admission {
                  ones"
             );
         }
-        ticket.uncount(table);
-        ticket.end(CloseReason::GaveWay);
+        entry.uncount(table);
+        entry.end(CloseReason::GaveWay);
         true
     }
 
     fn refuse(&self, table: &mut ConnectionTable, why: CloseReason, from: SocketAddr) {
-        if table.may_tell() {
+        if table.may_warn() {
             let listener = self.listener;
             let limits = self.limits;
             log_warn!(listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
@@ -187,7 +187,7 @@ impl Admission {
 }
 
 impl ConnectionTable {
-    fn may_tell(&mut self) -> bool {
+    fn may_warn(&mut self) -> bool {
         let now = Instant::now();
         let may = self.warned_at.is_none_or(|warned_at| now.duration_since(warned_at) >= WARNING_INTERVAL);
         if may {
@@ -305,8 +305,8 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let ticket = &self.0.0;
-        ticket.uncount(&mut ticket.admission.table.lock());
+        let entry = &self.0.0;
+        entry.uncount(&mut entry.admission.table.lock());
     }
 }
 
@@ -326,25 +326,25 @@ mod tests {
         SocketAddr::new(address.parse().expect("an address"), 1)
     }
 
-    fn has_ended(place: &ConnectionSlot) -> bool {
-        place.handle().poll_ended(&mut Context::from_waker(futures::task::noop_waker_ref())).is_ready()
+    fn has_ended(slot: &ConnectionSlot) -> bool {
+        slot.handle().poll_ended(&mut Context::from_waker(futures::task::noop_waker_ref())).is_ready()
     }
 
     #[test]
     fn strangers_give_way_by_age_and_the_proved_stay() {
         let admission = Admission::new("test", ConnectionLimits { most: 3, most_from_one: None });
-        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
-        places[0].handle().prove();
+        let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        slots[0].handle().prove();
         let new = admission.admit(from("10.0.0.1")).expect("a stranger gives way");
-        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
-        places[2].handle().prove();
+        assert_eq!(slots.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+        slots[2].handle().prove();
         new.handle().prove();
         assert!(admission.admit(from("10.0.0.1")).is_none(), "nobody gives way");
         // A closed connection is not subtracted twice, and a dropped one makes room.
-        drop(places);
+        drop(slots);
         assert_eq!(admission.table.lock().open, 1);
         let again: Vec<ConnectionSlot> = (0..2).map(|_| admission.admit(from("10.0.0.2")).expect("room")).collect();
-        assert!(again.iter().all(|place| !has_ended(place)));
+        assert!(again.iter().all(|slot| !has_ended(slot)));
         drop((again, new));
         let table = admission.table.lock();
         assert!(table.open == 0 && table.strangers.is_empty() && table.by_address.is_empty(), "{table:?}");
@@ -367,22 +367,22 @@ mod tests {
     #[test]
     fn a_stranger_with_too_many_calls_is_ended() {
         let admission = Admission::new("test", ConnectionLimits { most: 1, most_from_one: None });
-        let place = admission.admit(from("10.0.0.1")).expect("room");
-        let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| place.handle().open_call(2)).collect();
+        let slot = admission.admit(from("10.0.0.1")).expect("room");
+        let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
         drop(calls);
-        let _two = [place.handle().open_call(2), place.handle().open_call(2)];
-        assert!(!has_ended(&place));
-        let _third = place.handle().open_call(2);
-        assert!(has_ended(&place));
+        let _two = [slot.handle().open_call(2), slot.handle().open_call(2)];
+        assert!(!has_ended(&slot));
+        let _third = slot.handle().open_call(2);
+        assert!(has_ended(&slot));
     }
 
     #[test]
     fn of_one_address_the_strangers_give_way_by_age_and_not_the_proved() {
         let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(3) });
-        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
-        places[0].handle().prove();
+        let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        slots[0].handle().prove();
         let _fourth = admission.admit(from("10.0.0.1")).expect("in place of the oldest stranger");
-        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(slots.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
         assert_eq!(admission.table.lock().open, 3);
     }
 
@@ -400,9 +400,9 @@ mod tests {
     fn where_the_system_has_no_room_the_oldest_stranger_goes() {
         let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: None });
         admission.make_room();
-        let places: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
-        places[0].handle().prove();
+        let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
+        slots[0].handle().prove();
         admission.make_room();
-        assert_eq!(places.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(slots.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
     }
 }

@@ -29,11 +29,11 @@ use super::{IssuerEntry, RateLimits, Scope, ScopeLimits, scope_limits, tokens};
 
 /// The maximum number of keys. A file with more is probably not a key file.
 const MAX_KEYS: usize = 10_000;
-const LONGEST_NAME: usize = 128;
+const MAX_NAME_BYTES: usize = 128;
 /// The maximum number of stores, and of sources, that a key may be bound to. Each call searches them.
 const MAX_STORES: usize = 100;
 /// The highest valid rate, in requests per second.
-const HIGHEST_RATE: u32 = 1_000_000;
+const MAX_RATE: u32 = 1_000_000;
 
 /// An error in a key file.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +81,7 @@ impl From<io::Error> for ChangeError {
 }
 
 impl ChangeError {
-    fn of(self, path: &Path) -> KeyFileError {
+    fn in_file(self, path: &Path) -> KeyFileError {
         match self {
             Self::Io(source) => KeyFileError::Unwritable { path: path.to_owned(), source },
             Self::Malformed(problem) => KeyFileError::Malformed { path: path.to_owned(), problem },
@@ -202,7 +202,7 @@ impl KeyEntry {
             parse(&new).map_err(ChangeError::Malformed)?;
             Ok(new)
         });
-        added.map_err(|error: ChangeError| error.of(path))
+        added.map_err(|error: ChangeError| error.in_file(path))
     }
 
     /// The entries of the file at `path`.
@@ -221,24 +221,24 @@ impl KeyEntry {
             removed = Some((entry, left));
             Ok(new)
         });
-        changed.map_err(|error: ChangeError| error.of(path))?;
+        changed.map_err(|error: ChangeError| error.in_file(path))?;
         Ok(removed.expect("the file was changed, so there was an entry"))
     }
 
     /// The key's limits on each node; `default` applies where the entry sets none.
     #[must_use]
-    pub fn allowance(&self, default: RateLimits) -> RateLimits {
+    pub fn rate_limits(&self, default: RateLimits) -> RateLimits {
         RateLimits { rate: self.rate, burst: self.burst, concurrent: self.concurrent }.or(default)
     }
 
     /// Whether `name` can be the name of a key.
     pub fn check_name(name: &str) -> Result<(), KeyEntryError> {
         let usable = name.bytes().all(|b| b.is_ascii_graphic());
-        if usable && (1..=LONGEST_NAME).contains(&name.len()) {
+        if usable && (1..=MAX_NAME_BYTES).contains(&name.len()) {
             return Ok(());
         }
         Err(KeyEntryError(format!(
-            "{name:?} is not a valid name for a key: use 1 to {LONGEST_NAME} visible ASCII characters, without spaces"
+            "{name:?} is not a valid name for a key: use 1 to {MAX_NAME_BYTES} visible ASCII characters, without spaces"
         )))
     }
 }
@@ -288,9 +288,9 @@ fn parse_all(text: &str) -> Result<Content, String> {
         let line = error.span().map(|span| 1 + text[..span.start].matches('\n').count());
         // The parser's message quotes values, and one may be a key written there by mistake. The end of the message
         // names what was expected, and consists only of known names.
-        let said = error.message();
-        let missing = said.strip_prefix("missing field ").map(|field| format!(", {field} is missing"));
-        let expected = || said.rsplit_once(", expected ").map(|(_, names)| format!(", expected {names}"));
+        let message = error.message();
+        let missing = message.strip_prefix("missing field ").map(|field| format!(", {field} is missing"));
+        let expected = || message.rsplit_once(", expected ").map(|(_, names)| format!(", expected {names}"));
         let why = missing.or_else(expected).unwrap_or_default();
         format!("is not a key file{}", line.map(|line| format!(": see line {line}{why}")).unwrap_or_default())
     })?;
@@ -348,8 +348,8 @@ pub(super) fn check_rights(entry: &KeyEntry) -> Result<(), String> {
     if entry.burst.is_some() && entry.rate.is_none() {
         return Err(format!("gives {name} a burst without a rate; add a rate"));
     }
-    if entry.rate.is_some_and(|rate| rate.get() > HIGHEST_RATE) {
-        return Err(format!("gives {name} a rate above {HIGHEST_RATE}; leave the rate out for no limit"));
+    if entry.rate.is_some_and(|rate| rate.get() > MAX_RATE) {
+        return Err(format!("gives {name} a rate above {MAX_RATE}; leave the rate out for no limit"));
     }
     Ok(())
 }

@@ -30,11 +30,11 @@ pub struct KeyHolder {
 impl KeyHolder {
     /// The holder of a key that is bound to nothing, and not used yet.
     #[must_use]
-    pub fn unbound(name: &str, allowance: RateLimits) -> Self {
+    pub fn unbound(name: &str, rate_limits: RateLimits) -> Self {
         Self {
             name: name.into(),
             token: None,
-            usage: Arc::new(Usage::new(allowance)),
+            usage: Arc::new(Usage::new(rate_limits)),
             stores: None,
             sources: None,
             points: Arc::default(),

@@ -20,7 +20,7 @@ pub struct Keyring {
     fixed: Vec<HashedKey>,
     file: Option<PathBuf>,
     /// The limits for keys that have none of their own.
-    allowance: RateLimits,
+    rate_limits: RateLimits,
     current: RwLock<Arc<[HashedKey]>>,
     tokens: RwLock<Arc<TokenRing>>,
     /// The holder for any key, if every key is accepted.
@@ -34,7 +34,7 @@ struct HashedKey {
     hash: blake3::Hash,
     /// Its entry in the file; `None` for a fixed key.
     entry: Option<KeyEntry>,
-    allowance: RateLimits,
+    rate_limits: RateLimits,
     usage: Arc<Usage>,
     last_use: Arc<LastUse>,
     /// Its scopes, and its rights in each.
@@ -43,28 +43,36 @@ struct HashedKey {
 
 impl HashedKey {
     /// A key with all rights.
-    fn fixed(name: &str, hash: blake3::Hash, allowance: RateLimits) -> Self {
-        let holder = KeyHolder::unbound(name, allowance);
+    fn fixed(name: &str, hash: blake3::Hash, rate_limits: RateLimits) -> Self {
+        let holder = KeyHolder::unbound(name, rate_limits);
         let holders = Scope::ALL.map(|scope| (scope, holder.clone())).to_vec();
-        Self { name: holder.name, hash, entry: None, allowance, usage: holder.usage, last_use: Arc::default(), holders }
+        Self {
+            name: holder.name,
+            hash,
+            entry: None,
+            rate_limits,
+            usage: holder.usage,
+            last_use: Arc::default(),
+            holders,
+        }
     }
 
     /// A key of the file. Reading the file again does not reset the use that the key had `before`.
-    fn of_entry(entry: KeyEntry, hash: blake3::Hash, default: RateLimits, before: Option<&Self>) -> Self {
-        let allowance = entry.allowance(default);
+    fn from_entry(entry: KeyEntry, hash: blake3::Hash, default: RateLimits, before: Option<&Self>) -> Self {
+        let rate_limits = entry.rate_limits(default);
         let mut holder = KeyHolder {
             stores: entry.stores.clone().map(Arc::from),
             sources: entry.sources.clone().map(Arc::from),
             points: Arc::new(PointQuota { types: entry.types.clone().map(Arc::from), most: entry.points }),
-            ..KeyHolder::unbound(&entry.name, allowance)
+            ..KeyHolder::unbound(&entry.name, rate_limits)
         };
-        if let Some(before) = before.filter(|before| before.allowance == allowance) {
+        if let Some(before) = before.filter(|before| before.rate_limits == rate_limits) {
             holder.usage = Arc::clone(&before.usage);
         }
         let limits = |scope: &Scope| entry.only.get(scope).cloned().unwrap_or_default();
         let holders = entry.scopes.iter().map(|it| (*it, scope_limits::limited(&holder, *it, limits(it)))).collect();
         let last_use = before.map(|before| Arc::clone(&before.last_use)).unwrap_or_default();
-        Self { name: holder.name, hash, entry: Some(entry), allowance, usage: holder.usage, last_use, holders }
+        Self { name: holder.name, hash, entry: Some(entry), rate_limits, usage: holder.usage, last_use, holders }
     }
 }
 
@@ -111,11 +119,11 @@ impl Keyring {
         Self::bounded(keys, file, RateLimits::default())
     }
 
-    /// Like [`Self::new`], with `allowance` as the limits of each key whose entry in the file sets none.
+    /// Like [`Self::new`], with `rate_limits` as the limits of each key whose entry in the file sets none.
     pub fn bounded<K: AsRef<str>>(
         keys: &[K],
         file: Option<PathBuf>,
-        allowance: RateLimits,
+        rate_limits: RateLimits,
     ) -> Result<Self, KeyringError> {
         if keys.iter().any(|key| key.as_ref().is_empty()) {
             return Err(KeyringError::EmptyKey);
@@ -125,13 +133,13 @@ impl Keyring {
             .enumerate()
             .map(|(at, key)| {
                 let hash = blake3::hash(key.as_ref().as_bytes());
-                HashedKey::fixed(&format!("client.keys[{at}]"), hash, allowance)
+                HashedKey::fixed(&format!("client.keys[{at}]"), hash, rate_limits)
             })
             .collect();
         let ring = Self {
             fixed,
             file,
-            allowance,
+            rate_limits,
             current: RwLock::new(Arc::new([])),
             tokens: RwLock::default(),
             anybody: None,
@@ -147,7 +155,7 @@ impl Keyring {
         Self {
             fixed: Vec::new(),
             file: None,
-            allowance: RateLimits::default(),
+            rate_limits: RateLimits::default(),
             current: RwLock::new(Arc::new([])),
             tokens: RwLock::default(),
             anybody: Some(KeyHolder::unbound("any key", RateLimits::default())),
@@ -168,10 +176,10 @@ impl Keyring {
                     return Err(KeyringError::Twice(entry.name));
                 }
                 let before = current.iter().find(|known| *known.name == *entry.name);
-                known.push(HashedKey::of_entry(entry, hash, self.allowance, before));
+                known.push(HashedKey::from_entry(entry, hash, self.rate_limits, before));
             }
             has_issuers = !issuers.is_empty();
-            let changed = self.tokens().changed(issuers, file.parent().unwrap_or(Path::new("")), self.allowance);
+            let changed = self.tokens().changed(issuers, file.parent().unwrap_or(Path::new("")), self.rate_limits);
             tokens = changed.map_err(|problem| KeyFileError::Malformed { path: file.clone(), problem })?;
         }
         if known.is_empty() && !has_issuers {

@@ -40,27 +40,27 @@ pub enum LimitExceeded {
     Concurrency,
 }
 
-/// The current use of an [`RateLimits`].
+/// The current use of some [`RateLimits`].
 #[derive(Debug)]
 pub struct Usage {
     limiter: Option<DefaultDirectRateLimiter>,
-    places: Option<Arc<Semaphore>>,
+    slots: Option<Arc<Semaphore>>,
 }
 
 impl Usage {
     /// Creates the state without any use.
     #[must_use]
-    pub fn new(allowance: RateLimits) -> Self {
-        let quota = |rate| Quota::per_second(rate).allow_burst(allowance.burst.unwrap_or(rate));
+    pub fn new(rate_limits: RateLimits) -> Self {
+        let quota = |rate| Quota::per_second(rate).allow_burst(rate_limits.burst.unwrap_or(rate));
         Self {
-            limiter: allowance.rate.map(|rate| RateLimiter::direct(quota(rate))),
-            places: allowance.concurrent.map(|most| Arc::new(Semaphore::new(most.get() as usize))),
+            limiter: rate_limits.rate.map(|rate| RateLimiter::direct(quota(rate))),
+            slots: rate_limits.concurrent.map(|max_requests| Arc::new(Semaphore::new(max_requests.get() as usize))),
         }
     }
 
     /// Reserves a place for one more concurrent request, until dropped; `None` if their number is not limited.
     pub fn place(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
-        let place = self.places.as_ref().map(|places| Arc::clone(places).try_acquire_owned()).transpose();
+        let place = self.slots.as_ref().map(|slots| Arc::clone(slots).try_acquire_owned()).transpose();
         place.map_err(|_| LimitExceeded::Concurrency)
     }
 
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_then_the_rate() {
-        let allowance = RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(3), concurrent: None };
-        let usage = Usage::new(allowance);
+        let rate_limits = RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(3), concurrent: None };
+        let usage = Usage::new(rate_limits);
         assert_eq!([usage.count(), usage.count(), usage.count()], [Ok(()); 3]);
         let Err(LimitExceeded::Rate(wait)) = usage.count() else { panic!("the bucket is empty") };
         assert!(wait > Duration::ZERO && wait <= Duration::from_secs(1), "{wait:?}");

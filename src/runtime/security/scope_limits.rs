@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::{KeyHolder, PointQuota, Scope};
 
 /// The maximum length of each list. Each call searches them.
-const LONGEST_LIST: usize = 100;
-const LONGEST_CALL: usize = 128;
+const MAX_LIST_LENGTH: usize = 100;
+const MAX_CALL_NAME_BYTES: usize = 128;
 
 /// The limits of one scope of a key. A list that is not set admits all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +58,9 @@ pub(super) fn check(
             ));
         }
         for (list, length) in lengths {
-            if let Some(length) = length.filter(|length| !(1..=LONGEST_LIST).contains(length)) {
+            if let Some(length) = length.filter(|length| !(1..=MAX_LIST_LENGTH).contains(length)) {
                 return Err(format!(
-                    "limits the scope {scope} of {name} to {length} {list}; name 1 to {LONGEST_LIST}, or leave `{list}` \
+                    "limits the scope {scope} of {name} to {length} {list}; name 1 to {MAX_LIST_LENGTH}, or leave `{list}` \
                      out for all of them"
                 ));
             }
@@ -72,7 +72,7 @@ pub(super) fn check(
         }
         let is_name = |call: &String| {
             let is_fitting = |byte: u8| byte.is_ascii_alphanumeric() || b"./".contains(&byte);
-            (1..=LONGEST_CALL).contains(&call.len()) && call.bytes().all(is_fitting)
+            (1..=MAX_CALL_NAME_BYTES).contains(&call.len()) && call.bytes().all(is_fitting)
         };
         if !calls.iter().flatten().all(is_name) {
             return Err(format!("gives the scope {scope} of {name} a call that is no name like CheckPermission"));

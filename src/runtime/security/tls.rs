@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_io::{Certificate, Pem, TlsFault, TlsFiles};
 use rustls::pki_types::UnixTime;
 
-use super::certificate_expiry::{CertificateExpiry, CertificateProblem, doubt, first_end};
+use super::certificate_expiry::{CertificateExpiry, CertificateProblem, doubt, first_expiry};
 
 /// The protocol of a connection, negotiated with ALPN (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Tls {
     pub fn ends(&self) -> CertificateExpiry {
         let current = self.certificate.current();
         let authority = current.authorities.as_deref().and_then(first_end);
-        CertificateExpiry { own: first_end(&current.chain), authority }
+        CertificateExpiry { own: first_expiry(&current.chain), authority }
     }
 
     /// Whether the other side must present a certificate.

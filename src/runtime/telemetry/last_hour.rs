@@ -18,7 +18,7 @@ use crate::clock::wall_clock;
 const MINUTES: u64 = 60;
 const MINUTE_MS: u64 = 60_000;
 /// The interval of readings.
-const READ_EVERY: Duration = Duration::from_secs(5);
+const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One minute of a node.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -175,7 +175,7 @@ impl Sampler {
     }
 
     /// The sample of the minute of `reading`, as far as that has passed.
-    fn take(&mut self, reading: Reading) -> Sample {
+    fn sample(&mut self, reading: Reading) -> Sample {
         let previous = std::mem::replace(&mut self.latest, reading);
         if previous.minute_ms() != self.latest.minute_ms() {
             self.begin = previous;
@@ -193,8 +193,8 @@ impl LastHour {
     pub async fn record(&self) -> Infallible {
         let mut sampler = Sampler::new(Reading::now());
         loop {
-            tokio::time::sleep(READ_EVERY).await;
-            self.add(sampler.take(Reading::now()));
+            tokio::time::sleep(READ_INTERVAL).await;
+            self.add(sampler.sample(Reading::now()));
         }
     }
 
@@ -266,7 +266,7 @@ mod tests {
         let hour = LastHour::default();
         let mut sampler = Sampler::new(reading(start, 0));
         for seconds in (5..=90 * 60 + 20).step_by(5) {
-            hour.add(sampler.take(reading(start, seconds)));
+            hour.add(sampler.sample(reading(start, seconds)));
         }
         let samples = hour.samples();
         let minutes: Vec<u64> = samples.iter().map(|sample| sample.minute_ms / MINUTE_MS).collect();

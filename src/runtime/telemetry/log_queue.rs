@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use super::metrics::METRICS;
 
 /// The maximum size of all lines in the queue. A longer line can only be there alone.
-const QUEUE_BYTES: usize = 4 << 20;
+const MAX_QUEUE_BYTES: usize = 4 << 20;
 /// Time limit for the last lines when the process ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -58,7 +58,7 @@ impl LineQueue {
 
     fn push(&self, line: &[u8]) {
         let mut state = self.state.lock();
-        let is_full = !state.lines.is_empty() && state.bytes + line.len() > QUEUE_BYTES;
+        let is_full = !state.lines.is_empty() && state.bytes + line.len() > MAX_QUEUE_BYTES;
         if is_full || state.dropped > 0 {
             state.dropped += 1;
             METRICS.stderr_lines_lost.inc();
@@ -158,7 +158,7 @@ mod tests {
         std::thread::spawn(move || QUEUE.write_to(reader, report));
 
         let lost = METRICS.stderr_lines_lost.get();
-        let line = vec![b'x'; QUEUE_BYTES / 4];
+        let line = vec![b'x'; MAX_QUEUE_BYTES / 4];
         for _ in 0..LINES {
             QUEUE.push(&line);
         }
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn a_line_that_is_longer_than_the_queue_is_written() {
         static QUEUE: LineQueue = LineQueue::new();
-        let line = vec![b'x'; QUEUE_BYTES + 1];
+        let line = vec![b'x'; MAX_QUEUE_BYTES + 1];
         QUEUE.push(&line);
         assert!(matches!(QUEUE.work(), WriterTask::Write(taken) if *taken == *line));
     }

@@ -29,14 +29,14 @@ pub const TRACE: &str = "quorate::trace";
 /// The header that continues a trace, named as in the standard (W3C Trace Context).
 pub const TRACEPARENT: &str = "traceparent";
 /// The maximum length of a valid `traceparent`. Those of the standard's only version have 55 bytes.
-const LONGEST_PARENT: usize = 128;
+const MAX_TRACEPARENT_BYTES: usize = 128;
 
 /// Spans that may wait for the collector; more are dropped.
-const WAITING_SPANS: usize = 4096;
+const MAX_QUEUED_SPANS: usize = 4096;
 /// Spans that are sent in one message.
-const SPANS_AT_ONCE: usize = 512;
+const MAX_BATCH_SPANS: usize = 512;
 /// The time between two messages if there are few spans.
-const SEND_EVERY: Duration = Duration::from_secs(1);
+const SEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for the collector to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the last messages when the node stops.
@@ -105,9 +105,9 @@ impl Traces {
             .with_timeout(SEND_TIMEOUT)
             .build()?;
         let batches = BatchConfigBuilder::default()
-            .with_max_queue_size(WAITING_SPANS)
-            .with_max_export_batch_size(SPANS_AT_ONCE)
-            .with_scheduled_delay(SEND_EVERY)
+            .with_max_queue_size(MAX_QUEUED_SPANS)
+            .with_max_export_batch_size(MAX_BATCH_SPANS)
+            .with_scheduled_delay(SEND_INTERVAL)
             .build();
         let resource = Resource::builder_empty()
             .with_service_name(options.service.clone())
@@ -200,7 +200,7 @@ pub fn traceparent(span: &Span) -> String {
 
 /// Makes `span`, which must not have begun, a part of the trace `traceparent`. An invalid `traceparent` is ignored.
 pub fn continue_trace(span: &Span, traceparent: &str) {
-    if span.is_disabled() || traceparent.is_empty() || traceparent.len() > LONGEST_PARENT {
+    if span.is_disabled() || traceparent.is_empty() || traceparent.len() > MAX_TRACEPARENT_BYTES {
         return;
     }
     let context = TraceContextPropagator::new().extract(&TraceParent(traceparent.to_owned()));

@@ -58,7 +58,7 @@ relationships = [
 ]
 "#;
 
-fn feed(prefix: &str) -> BatchBuilder {
+fn builder(prefix: &str) -> BatchBuilder {
     let mapping = Arc::new(Mapping::parse(MAPPING).expect("valid"));
     BatchBuilder::new(Tables::new(&mapping, prefix), TopicsPosition::default())
 }
@@ -88,7 +88,7 @@ fn outcome(batch: Batch) -> Vec<String> {
 
 /// Reads messages; returns the results up to the first change after the snapshot, and those of the rest.
 fn play(prefix: &str) -> (Vec<String>, Vec<String>) {
-    let mut feed = feed(prefix);
+    let mut builder = builder(prefix);
     let messages = recorded(prefix);
     let is_read = |message: &&Message| {
         let value = message.value.as_deref().unwrap_or_default();
@@ -96,13 +96,13 @@ fn play(prefix: &str) -> (Vec<String>, Vec<String>) {
     };
     let read = messages.iter().filter(is_read).count();
     for message in &messages[..read] {
-        feed.read(message).expect("a row");
+        builder.read(message).expect("a row");
     }
-    let first = outcome(feed.take());
+    let first = outcome(builder.take());
     for message in &messages[read..] {
-        feed.read(message).expect("a change");
+        builder.read(message).expect("a change");
     }
-    (first, outcome(feed.take()))
+    (first, outcome(builder.take()))
 }
 
 #[test]
@@ -172,20 +172,20 @@ fn mariadb_is_understood() {
 
 #[test]
 fn what_is_sent_again_changes_nothing() {
-    let mut feed = feed("plain");
+    let mut builder = builder("plain");
     let messages = recorded("plain");
-    messages.iter().for_each(|message| feed.read(message).expect("valid"));
-    let newest = |feed: &mut BatchBuilder| -> HashMap<_, _> {
-        let changes = feed.take().changes.into_ordered();
+    messages.iter().for_each(|message| builder.read(message).expect("valid"));
+    let newest = |builder: &mut BatchBuilder| -> HashMap<_, _> {
+        let changes = builder.take().changes.into_ordered();
         changes.into_iter().map(|(table, key, change)| ((table, key), change.version)).collect()
     };
-    let known = newest(&mut feed);
+    let known = newest(&mut builder);
     let is_change = |message: &&Message| {
         let value = message.value.as_deref().unwrap_or_default();
         value.windows(8).any(|part| [b"\"op\":\"u\"", b"\"op\":\"c\"", b"\"op\":\"d\""].iter().any(|op| part == *op))
     };
-    messages.iter().filter(is_change).for_each(|message| feed.read(message).expect("valid"));
-    for (row, version) in newest(&mut feed) {
+    messages.iter().filter(is_change).for_each(|message| builder.read(message).expect("valid"));
+    for (row, version) in newest(&mut builder) {
         assert!(version <= known[&row], "{row:?}");
     }
 }
@@ -220,7 +220,7 @@ fn event(table: &str, id: u32, has_row: bool, marker: &str, position: u64) -> Me
 #[test]
 fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
     let read = |sequence: &str| {
-        let mut feed = feed("plain");
+        let mut builder = builder("plain");
         for message in [
             event("members", 1, true, "false", 100),
             event("folders", 1, true, "first", 200),
@@ -228,9 +228,9 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
         ] {
             let value = String::from_utf8(message.value.clone().expect("it has one")).expect("text");
             let value = Some(value.replace("[null", sequence).into_bytes());
-            feed.read(&Message { value, ..message }).expect("valid");
+            builder.read(&Message { value, ..message }).expect("valid");
         }
-        let batch = feed.take();
+        let batch = builder.take();
         let renewed: Vec<String> = batch.renewed.iter().map(|(table, _)| table.name.clone()).collect();
         let versions: HashMap<String, RowVersion> = batch
             .changes
@@ -249,14 +249,14 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
 
 #[test]
 fn changes_that_are_marked_as_rows_of_a_snapshot_are_changes() {
-    let mut feed = feed("plain");
+    let mut builder = builder("plain");
     // A deletion, and then a grant that Debezium repeats.
     for message in [event("folders", 1, false, "false", 200), event("folders", 1, true, "false", 100)] {
         let value = String::from_utf8(message.value.clone().expect("it has one")).expect("text");
         let value = Some(value.replace(r#""snapshot":"false""#, r#""snapshot":"true""#).into_bytes());
-        feed.read(&Message { value, ..message }).expect("valid");
+        builder.read(&Message { value, ..message }).expect("valid");
     }
-    assert_eq!(outcome(feed.take()), ["folders 1 gone"]);
+    assert_eq!(outcome(builder.take()), ["folders 1 gone"]);
     let marker = |transaction: &str| {
         let source = r#"{"snapshot":"true","file":"bin.000001","pos":4}"#;
         let value = format!(r#"{{"op":"c","after":{{"id":1}},"source":{source},"transaction":{transaction}}}"#);
@@ -268,21 +268,21 @@ fn changes_that_are_marked_as_rows_of_a_snapshot_are_changes() {
 
 #[test]
 fn what_follows_a_deletion_says_nothing_new_after_a_restart_either() {
-    let mut feed = feed("plain");
+    let mut builder = builder("plain");
     for message in [event("folders", 1, true, "false", 100), event("folders", 1, false, "false", 104)] {
-        feed.read(&message).expect("valid");
+        builder.read(&message).expect("valid");
     }
     // Debezium was killed, and repeats these events.
     let inserted = event("folders", 2, true, "false", 200);
     let deleted = event("folders", 2, false, "false", 96);
-    feed.read(&inserted).expect("valid");
-    feed.read(&deleted).expect("valid");
-    let place = TopicsPosition::read(&feed.take().place.to_bytes()).expect("it was written");
-    let mut again = self::feed("plain");
-    again.place = place;
+    builder.read(&inserted).expect("valid");
+    builder.read(&deleted).expect("valid");
+    let position = TopicsPosition::read(&builder.take().position.to_bytes()).expect("it was written");
+    let mut again = self::builder("plain");
+    again.position = position;
     again.read(&Message { value: None, ..deleted }).expect("valid");
     assert_eq!(outcome(again.take()), [""; 0]);
-    assert_eq!(again.place.deleted, BTreeMap::new());
+    assert_eq!(again.position.deleted, BTreeMap::new());
     // Compaction removed the event before this one.
     again.read(&Message { value: None, ..inserted }).expect("valid");
     assert_eq!(outcome(again.take()), ["folders 2 gone"]);
@@ -291,7 +291,7 @@ fn what_follows_a_deletion_says_nothing_new_after_a_restart_either() {
 /// MySQL with `binlog_transaction_compression`: a transaction inserts 300 rows, and then deletes the last one.
 #[test]
 fn a_deletion_in_a_compressed_transaction_counts() {
-    let mut feed = feed("shop");
+    let mut builder = builder("shop");
     let mut message = |row: u64, id: u64, op: &str, change: u64| {
         let source = format!(
             r#"{{"snapshot":"false","server_id":1,"gtid":"3e11fa47-71ca-11e1-9e33-c80aa9429562:23","file":"bin.000007","pos":1847,"row":{row}}}"#
@@ -306,12 +306,13 @@ fn a_deletion_in_a_compressed_transaction_counts() {
         let key = Some(format!(r#"{{"id":{id}}}"#).into_bytes());
         let value = Some(value.into_bytes());
         let offset = i64::try_from(change).expect("small");
-        feed.read(&Message { topic: "shop.shop.staff".into(), partition: 0, offset, time: 7, key, value })
+        builder
+            .read(&Message { topic: "shop.shop.staff".into(), partition: 0, offset, time: 7, key, value })
             .expect("valid");
     };
     (0..300).for_each(|row| message(row, row + 1, "c", row + 1));
     message(0, 300, "d", 301);
-    let changes = feed.take().changes.into_ordered();
+    let changes = builder.take().changes.into_ordered();
     let gone: Vec<String> = changes
         .into_iter()
         .filter(|(_, _, change)| matches!(change.state, State::Gone))
@@ -322,26 +323,30 @@ fn a_deletion_in_a_compressed_transaction_counts() {
 
 #[test]
 fn columns_are_known_again_and_change_with_the_messages() {
-    let mut feed = feed("plain");
-    recorded("plain").iter().for_each(|message| feed.read(message).expect("valid"));
-    let kept = feed.take().beside;
+    let mut builder = builder("plain");
+    recorded("plain").iter().for_each(|message| builder.read(message).expect("valid"));
+    let kept = builder.take().beside;
     assert_eq!(kept.len(), 3, "one for each table");
-    assert!(feed.take().beside.is_empty(), "it is kept once");
+    assert!(builder.take().beside.is_empty(), "it is kept once");
     let stored = |row: wire::RowChange| wire::SourceRow { key: row.key, content: row.content, ..Default::default() };
-    let mut again = self::feed("plain");
+    let mut again = self::builder("plain");
     again.tables.learn(&kept.into_iter().map(stored).collect::<Vec<_>>());
     assert_eq!(again.tables.bound().len(), 3);
     assert!(again.take().beside.is_empty());
     // The column's type changed from number to text, so the condition does not fit any more.
     let last = recorded("plain").into_iter().rfind(|message| message.topic.ends_with("wide")).expect("there is one");
     let value = String::from_utf8(last.value.clone().expect("a row")).expect("text").replace(":1.5}", ":\"much\"}");
-    let said = again.read(&Message { value: Some(value.into_bytes()), ..last }).expect_err("it is compared with 2.0");
-    assert!(said.contains("topic plain.public.wide, partition 0, offset 1") && said.contains("does not fit"), "{said}");
+    let problem =
+        again.read(&Message { value: Some(value.into_bytes()), ..last }).expect_err("it is compared with 2.0");
+    assert!(
+        problem.contains("topic plain.public.wide, partition 0, offset 1") && problem.contains("does not fit"),
+        "{problem}"
+    );
 }
 
 #[test]
 fn rows_without_an_envelope_are_taken_as_they_are() {
-    let mut feed = feed("");
+    let mut builder = builder("");
     let mut offset = 0;
     let mut message = |key: Option<&str>, value: Option<&str>| {
         offset += 1;
@@ -359,8 +364,8 @@ fn rows_without_an_envelope_are_taken_as_they_are() {
         ("2", Some(r#"{"id":2,"parent_id":9,"__deleted":"true"}"#)),
     ] {
         // Keys with other columns are different keys; in this test, one table has all of them.
-        feed.tables.forget();
-        feed.read(&message(Some(key), value)).expect(key);
+        builder.tables.forget();
+        builder.read(&message(Some(key), value)).expect(key);
     }
     let expected = [
         "folders 1 gone",
@@ -368,13 +373,13 @@ fn rows_without_an_envelope_are_taken_as_they_are() {
         "folders 4 folder:4#parent@folder:5",
         "folders three folder:3#parent@folder:c",
     ];
-    assert_eq!(outcome(feed.take()), expected);
-    let said = feed.read(&message(None, Some(r#"{"id":1}"#))).expect_err("nobody knows the row");
-    assert!(said.contains("primary key"), "{said}");
-    feed.read(&message(Some("5"), Some("\0\0\0\0\u{1}Avro"))).expect("it is listed");
-    let failed = feed.take().beside.into_iter().find(|row| row.key == "5").expect("the row");
-    let Some(row_change::Change::Fails(said)) = failed.change else { panic!("{failed:?}") };
-    assert!(said.reason.contains("JsonConverter"), "{}", said.reason);
+    assert_eq!(outcome(builder.take()), expected);
+    let problem = builder.read(&message(None, Some(r#"{"id":1}"#))).expect_err("nobody knows the row");
+    assert!(problem.contains("primary key"), "{problem}");
+    builder.read(&message(Some("5"), Some("\0\0\0\0\u{1}Avro"))).expect("it is listed");
+    let failed = builder.take().beside.into_iter().find(|row| row.key == "5").expect("the row");
+    let Some(row_change::Change::Fails(problem)) = failed.change else { panic!("{failed:?}") };
+    assert!(problem.reason.contains("JsonConverter"), "{}", problem.reason);
 }
 
 #[test]
@@ -385,7 +390,7 @@ fn whatever_is_cut_off_or_damaged_never_panics() {
             let mut damaged = value.clone();
             damaged[at] ^= 0x11;
             for value in [value[..at].to_vec(), damaged] {
-                let _ = feed("plain").read(&Message { value: Some(value), ..message.clone() });
+                let _ = builder("plain").read(&Message { value: Some(value), ..message.clone() });
             }
         }
     }

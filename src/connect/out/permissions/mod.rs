@@ -29,7 +29,7 @@ pub use tables::function_name;
 use self::refresh::{RefreshScope, work};
 use self::rows::RowBatch;
 use self::table_plan::TablePlans;
-use self::tables::{Tables, judge_names};
+use self::tables::{Tables, validate_names};
 use super::change_stream::{LagMeter, OutputRun, index};
 use crate::cluster_api::{ChangeStreamError, MessageStream as _, StoreApi};
 use crate::error::ConnectorError;
@@ -37,9 +37,9 @@ use crate::events::ConnectorEvent;
 use crate::postgres::{Address, OutputPosition, PositionTable};
 
 /// The most changed relationships collected before their rows are computed.
-const MAX_AHEAD: usize = 5_000;
+const MAX_PENDING_CHANGES: usize = 5_000;
 /// The pause between two attempts to continue with the state in memory.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The settings stored with the position.
 pub(super) const SETTINGS: &str = "permissions";
 
@@ -48,7 +48,7 @@ pub(super) const SETTINGS: &str = "permissions";
 pub(super) struct Permissions<'p> {
     pub(super) name: &'p str,
     pub(super) questions: &'p [Question],
-    pub(super) most_rows: u64,
+    pub(super) max_rows: u64,
 }
 
 /// Why a permission cannot be a table. The message names the permission, and says what to do.
@@ -58,9 +58,9 @@ pub struct TablePlanError(String);
 
 /// Plans the tables for `questions`.
 pub fn plan_tables(schema: &Schema, questions: &[Question]) -> Result<Vec<TablePlan>, TablePlanError> {
-    let shapes = TablePlans::of(schema, questions).map_err(TablePlanError)?.all;
-    judge_names(&shapes).map_err(TablePlanError)?;
-    Ok(shapes)
+    let table_plans = TablePlans::new(schema, questions).map_err(TablePlanError)?.all;
+    validate_names(&table_plans).map_err(TablePlanError)?;
+    Ok(table_plans)
 }
 
 /// Why the tables cannot be updated.
@@ -113,7 +113,7 @@ impl UnappliedChanges {
             }
             Message::Suspensions(suspensions) => {
                 let update = to_suspension_update(suspensions).map_err(|error| ConnectorError::Setup(error.message))?;
-                // The pages of a stream that continues say what is known.
+                // A stream that continues repeats pages of suspensions that are already known.
                 if update.kind == SuspensionUpdateKind::Change {
                     self.subjects.extend(update.subjects.into_iter().map(|(subject, _)| subject));
                 }
@@ -134,7 +134,7 @@ struct TableUpdater<'f, S> {
     store: &'f S,
     run: &'f OutputRun<'f>,
     permissions: Permissions<'f>,
-    home: PositionTable,
+    position_table: PositionTable,
     held: PartialReplica,
     heard: UnappliedChanges,
     tables: Option<(Arc<TablePlans>, Tables)>,
@@ -151,23 +151,24 @@ pub(super) async fn follow<S: StoreApi>(
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
     let until = if run.once { Some(index(&store.newest().await?)) } else { None };
-    let home = PositionTable::take(address, permissions.name).await?;
-    home.is_for(|settings| settings == SETTINGS)?;
+    let position_table = PositionTable::lock(address, permissions.name).await?;
+    position_table.is_for(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();
     let heard = UnappliedChanges::default();
     let lag = LagMeter::new();
-    let mut follower = TableUpdater { store, run, permissions, home, held, heard, tables: None, lag, at: None };
+    let mut follower =
+        TableUpdater { store, run, permissions, position_table, held, heard, tables: None, lag, at: None };
     let mut stream = store.follow(follower.scope()).await?;
     loop {
         match follower.listen(&mut stream, until).await {
             Ok(()) => {
-                follower.home.leave().await;
+                follower.position_table.release().await;
                 return Ok(());
             }
             Err(RefreshError::Stream(trouble)) if follower.tables.is_some() => {
-                (run.tell)(ConnectorEvent::Trouble(trouble.to_string()));
+                (run.listener)(ConnectorEvent::Trouble(trouble.to_string()));
                 run.metrics.failures.inc();
-                match follower.again().await? {
+                match follower.reopen_stream().await? {
                     Some(next) => stream = next,
                     None => return Ok(()),
                 }
@@ -188,7 +189,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
     }
 
     /// Reopens the stream at any node, keeping the state in memory; `None` if it was stopped.
-    async fn again(&mut self) -> Result<Option<S::Scope>, ConnectorError> {
+    async fn reopen_stream(&mut self) -> Result<Option<S::Scope>, ConnectorError> {
         self.lag = LagMeter::new();
         loop {
             match self.store.follow(self.scope()).await {
@@ -198,7 +199,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             }
             tokio::select! {
                 () = self.run.stop.cancelled() => return Ok(None),
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(RETRY_PAUSE) => {}
             }
         }
     }
@@ -211,15 +212,15 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 () = self.run.stop.cancelled() => return Ok(()),
                 () = self.lag.tick() => {
                     let at = self.at.as_ref().map(|(at, _)| *at).unwrap_or_default();
-                    self.lag.glance(self.store, at).await.map_err(RefreshError::Stream)?;
+                    self.lag.poll_newest_state(self.store, at).await.map_err(RefreshError::Stream)?;
                     is_due = true;
                 }
-                message = stream.next() => self.take(message?)?,
+                message = stream.next() => self.receive(message?)?,
             }
             // Messages that are already available are included.
-            while self.heard.touched.len() + self.heard.subjects.len() < MAX_AHEAD {
+            while self.heard.touched.len() + self.heard.subjects.len() < MAX_PENDING_CHANGES {
                 let Ok(message) = tokio::time::timeout(Duration::ZERO, stream.next()).await else { break };
-                self.take(message?)?;
+                self.receive(message?)?;
             }
             let state = if self.heard.is_loading { None } else { self.held.state() };
             if let Some(state) = state {
@@ -233,7 +234,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             if is_due || is_done {
                 let since = Instant::now();
                 let age = self.lag.age();
-                self.home.commit(OutputPosition { zookie, settings: SETTINGS.to_owned(), age }).await?;
+                self.position_table.commit(OutputPosition { zookie, settings: SETTINGS.to_owned(), age }).await?;
                 self.lag.settled(since, at, self.run.metrics);
             }
             if is_done {
@@ -242,8 +243,8 @@ impl<S: StoreApi> TableUpdater<'_, S> {
         }
     }
 
-    fn take(&mut self, message: Message) -> Result<(), ConnectorError> {
-        self.lag.hear();
+    fn receive(&mut self, message: Message) -> Result<(), ConnectorError> {
+        self.lag.note_message();
         self.heard.note(&message)?;
         self.held.take(message).map_err(|error| ConnectorError::Later(error.to_string()))
     }
@@ -254,31 +255,31 @@ impl<S: StoreApi> TableUpdater<'_, S> {
         let touched = std::mem::take(&mut self.heard.touched);
         let subjects = std::mem::take(&mut self.heard.subjects);
         if is_whole {
-            (self.run.tell)(ConnectorEvent::Note("all rows are computed and compared".to_owned()));
+            (self.run.listener)(ConnectorEvent::Note("all rows are computed and compared".to_owned()));
             self.run.metrics.snapshots.inc();
-            let Permissions { questions, most_rows, .. } = self.permissions;
-            let shapes = TablePlans::of(state.plan().schema(), questions).map_err(ConnectorError::Setup)?;
-            judge_names(&shapes.all).map_err(ConnectorError::Setup)?;
-            let tables = Tables::make(&mut self.home, &shapes.all, most_rows).await?;
-            self.tables = Some((Arc::new(shapes), tables));
+            let Permissions { questions, max_rows, .. } = self.permissions;
+            let table_plans = TablePlans::new(state.plan().schema(), questions).map_err(ConnectorError::Setup)?;
+            validate_names(&table_plans.all).map_err(ConnectorError::Setup)?;
+            let tables = Tables::make(&mut self.position_table, &table_plans.all, max_rows).await?;
+            self.tables = Some((Arc::new(table_plans), tables));
         } else if touched.is_empty() && subjects.is_empty() {
             return Ok(false);
         }
-        let Some((shapes, tables)) = &mut self.tables else { return Ok(false) };
+        let Some((table_plans, tables)) = &mut self.tables else { return Ok(false) };
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, subjects) };
         const NO_THREAD: &str = "no thread could be started to compute the rows";
-        let parts = work(Arc::new(state), Arc::clone(shapes), wanted);
+        let parts = work(Arc::new(state), Arc::clone(table_plans), wanted);
         let mut parts = parts.map_err(|error| ConnectorError::Later(format!("{NO_THREAD}: {error}")))?;
         let mut is_done = false;
         while let Some(part) = parts.recv().await {
             let part = part.map_err(|error| ConnectorError::Setup(error.message))?;
             is_done = matches!(part, RowBatch::Done);
-            self.run.metrics.changes.inc_by(tables.write(&mut self.home, &part).await? as u64);
+            self.run.metrics.changes.inc_by(tables.write(&mut self.position_table, &part).await? as u64);
         }
         if !is_done {
             return Err(ConnectorError::Later("the rows were not computed completely".to_owned()));
         }
-        tables.finish(&mut self.home).await?;
+        tables.finish(&mut self.position_table).await?;
         Ok(true)
     }
 }

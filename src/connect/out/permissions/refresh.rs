@@ -20,7 +20,7 @@ use super::table_plan::{Node, TableKind, TablePlan, TablePlans};
 /// The stack for the deepest question.
 const STACK_BYTES: usize = 16 << 20;
 /// The most parts that wait to be written.
-const PARTS_AHEAD: usize = 4;
+const MAX_QUEUED_BATCHES: usize = 4;
 /// The number of objects, or of rows, that completes a part.
 const PART_OBJECTS: usize = 1_000;
 const PART_ROWS: usize = 20_000;
@@ -43,13 +43,13 @@ type Pairs = BTreeSet<(ObjectId, SubjectRef)>;
 /// Starts to compute the `wanted` rows. If the parts end without [`RowBatch::Done`], the computation failed.
 pub(super) fn work(
     state: Arc<PartialReplicaState>,
-    shapes: Arc<TablePlans>,
+    table_plans: Arc<TablePlans>,
     wanted: RefreshScope,
 ) -> std::io::Result<mpsc::Receiver<Result<RowBatch, Error>>> {
-    let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
+    let (parts, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     let thread = thread::Builder::new().name("quorate-out".to_owned()).stack_size(STACK_BYTES);
     thread.spawn(move || {
-        let worker = Worker::new(&state, &shapes, &parts);
+        let worker = Worker::new(&state, &table_plans, &parts);
         let done = match wanted {
             RefreshScope::All => worker.suspensions(state.suspended().subjects()).and_then(|()| worker.all()),
             RefreshScope::Touched(touched, subjects) => {
@@ -64,17 +64,17 @@ pub(super) fn work(
 
 struct Worker<'w> {
     state: &'w PartialReplicaState,
-    shapes: &'w TablePlans,
+    table_plans: &'w TablePlans,
     parts: &'w RowBatches,
-    judge: SubjectEvaluator<'w>,
+    evaluator: SubjectEvaluator<'w>,
 }
 
 impl<'w> Worker<'w> {
-    fn new(state: &'w PartialReplicaState, shapes: &'w TablePlans, parts: &'w RowBatches) -> Self {
+    fn new(state: &'w PartialReplicaState, table_plans: &'w TablePlans, parts: &'w RowBatches) -> Self {
         let nobody = format!("nobody-{:032x}", rand::random::<u128>());
         let nobody = ObjectId::new(&nobody).expect("letters, digits and a hyphen are an id");
-        let judge = SubjectEvaluator { plan: state.plan(), view: state.view(), now: state.now(), nobody };
-        Self { state, shapes, parts, judge }
+        let evaluator = SubjectEvaluator { plan: state.plan(), view: state.view(), now: state.now(), nobody };
+        Self { state, table_plans, parts, evaluator }
     }
 
     fn sets(&self) -> Sets<'w> {
@@ -106,7 +106,7 @@ impl<'w> Worker<'w> {
     }
 
     fn all(&self) -> Result<(), Error> {
-        let types: HashSet<&TypeName> = self.shapes.all.iter().map(|shape| &shape.definition).collect();
+        let types: HashSet<&TypeName> = self.table_plans.all.iter().map(|table_plan| &table_plan.definition).collect();
         let mut objects: BTreeMap<TypeName, BTreeSet<ObjectId>> = BTreeMap::new();
         let sets = self.sets();
         let mut there = Vec::new();
@@ -126,8 +126,8 @@ impl<'w> Worker<'w> {
         sent?;
         self.send(RowBatch::Members { there, gone: Vec::new() })?;
         let none = BTreeSet::new();
-        for (of, shape) in self.shapes.all.iter().enumerate() {
-            self.objects(of, shape, objects.get(&shape.definition).unwrap_or(&none))?;
+        for (of, table_plan) in self.table_plans.all.iter().enumerate() {
+            self.objects(of, table_plan, objects.get(&table_plan.definition).unwrap_or(&none))?;
         }
         Ok(())
     }
@@ -137,34 +137,34 @@ impl<'w> Worker<'w> {
         if !self.is_membership(key) {
             return None;
         }
-        let (standing, until) = sets.judge(key, qualifiers)?.of_row();
+        let (grant_kind, until) = sets.relationship_limits(key, qualifiers)?.row_values();
         let set = format!("{}#{}", key.resource, key.relation);
-        let is_conditional = standing == GrantKind::Conditional;
+        let is_conditional = grant_kind == GrantKind::Conditional;
         Some(Membership { set, subject: key.subject.to_string(), is_conditional, until })
     }
 
     fn is_membership(&self, key: &TupleKey) -> bool {
         let place = (key.resource.object_type.clone(), key.relation.clone());
-        key.subject.relation.is_none() && self.shapes.sets.contains(&place)
+        key.subject.relation.is_none() && self.table_plans.sets.contains(&place)
     }
 
     /// Sends all rows of some objects.
     fn objects<'o>(
         &self,
         of: usize,
-        shape: &TablePlan,
+        table_plan: &TablePlan,
         wanted: impl IntoIterator<Item = &'o ObjectId>,
     ) -> Result<(), Error> {
         let mut sets = self.sets();
         let mut objects = Vec::new();
         let mut grants = Vec::new();
         for id in wanted {
-            let object = ObjectRef { object_type: shape.definition.clone(), object_id: id.clone() };
-            let found = match &shape.kind {
-                TableKind::Sets => sets.grants(&object, &shape.member).map_err(Error::from),
-                TableKind::Each { .. } => self.judge.grants(shape, &object),
+            let object = ObjectRef { object_type: table_plan.definition.clone(), object_id: id.clone() };
+            let found = match &table_plan.kind {
+                TableKind::Sets => sets.grants(&object, &table_plan.member).map_err(Error::from),
+                TableKind::Each { .. } => self.evaluator.grants(table_plan, &object),
             };
-            grants.extend(found.map_err(|error| about(&object, shape, error))?);
+            grants.extend(found.map_err(|error| about(&object, table_plan, error))?);
             objects.push(id.to_string());
             if objects.len() >= PART_OBJECTS || grants.len() >= PART_ROWS {
                 let objects = std::mem::take(&mut objects);
@@ -179,25 +179,28 @@ impl<'w> Worker<'w> {
         let filled = self.members(touched)?;
         let node = |key: &TupleKey| (key.resource.clone(), key.relation.clone());
         let (leading, others): (Vec<&TupleKey>, Vec<&TupleKey>) =
-            touched.iter().partition(|key| self.shapes.leads_on(key));
+            touched.iter().partition(|key| self.table_plans.affects_other_subjects(key));
         let leading: Vec<Node> = leading.into_iter().map(node).collect();
         let by_sets = self.above(leading.iter().cloned().chain(filled))?;
         let mut by_each = BTreeMap::new();
         let mut pairs = BTreeMap::new();
-        if self.shapes.all.iter().any(|shape| shape.kind != TableKind::Sets) {
+        if self.table_plans.all.iter().any(|table_plan| table_plan.kind != TableKind::Sets) {
             let (everyone, others): (Vec<&TupleKey>, Vec<&TupleKey>) =
                 others.into_iter().partition(|key| key.subject.is_wildcard());
             by_each = self.above(leading.into_iter().chain(everyone.into_iter().map(node)))?;
             pairs = self.pairs(&others, &by_each)?;
         }
-        for (of, shape) in self.shapes.all.iter().enumerate() {
-            let is_by_sets = shape.kind == TableKind::Sets;
+        for (of, table_plan) in self.table_plans.all.iter().enumerate() {
+            let is_by_sets = table_plan.kind == TableKind::Sets;
             let objects = if is_by_sets { by_sets.get(&of) } else { by_each.get(&of) };
             if let Some(objects) = objects {
-                self.objects(of, shape, objects)?;
+                self.objects(of, table_plan, objects)?;
             }
             if let Some(pairs) = pairs.get(&of).filter(|pairs| !is_by_sets && !pairs.is_empty()) {
-                let grants = self.judge.pairs(shape, pairs).map_err(|error| about(&shape.definition, shape, error))?;
+                let grants = self
+                    .evaluator
+                    .pairs(table_plan, pairs)
+                    .map_err(|error| about(&table_plan.definition, table_plan, error))?;
                 let pairs = pairs.iter().map(|(id, subject)| (id.to_string(), subject.to_string())).collect();
                 self.send(RowBatch::Pairs { of, pairs, grants })?;
             }
@@ -258,7 +261,7 @@ impl<'w> Worker<'w> {
                 && let Ok(subject) = SubjectRef::kept(row.subject_type, row.subject_id, "")
             {
                 let key = TupleKey { resource: object.clone(), relation: relation.clone(), subject };
-                is_new = touched.contains(&key) || sets.judge(&key, row.qualifiers).is_none();
+                is_new = touched.contains(&key) || sets.relationship_limits(&key, row.qualifiers).is_none();
             }
             if is_new { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -268,9 +271,10 @@ impl<'w> Worker<'w> {
     /// The objects of each table that `starts` can affect.
     fn above(&self, starts: impl IntoIterator<Item = Node>) -> Result<Objects, StoreError> {
         let mut found = Objects::new();
-        for (object, member) in self.shapes.above(self.state.view(), starts)? {
-            let of_it = |shape: &TablePlan| shape.definition == object.object_type && shape.member == member;
-            for (of, _) in self.shapes.all.iter().enumerate().filter(|(_, shape)| of_it(shape)) {
+        for (object, member) in self.table_plans.above(self.state.view(), starts)? {
+            let of_it =
+                |table_plan: &TablePlan| table_plan.definition == object.object_type && table_plan.member == member;
+            for (of, _) in self.table_plans.all.iter().enumerate().filter(|(_, table_plan)| of_it(table_plan)) {
                 found.entry(of).or_default().insert(object.object_id.clone());
             }
         }
@@ -278,7 +282,7 @@ impl<'w> Worker<'w> {
     }
 }
 
-fn about(what: &impl std::fmt::Display, shape: &TablePlan, error: Error) -> Error {
-    let message = format!("{} on {what} cannot be evaluated: {}", shape.member, error.message);
+fn about(what: &impl std::fmt::Display, table_plan: &TablePlan, error: Error) -> Error {
+    let message = format!("{} on {what} cannot be evaluated: {}", table_plan.member, error.message);
     Error { message, ..error }
 }

@@ -25,7 +25,7 @@ pub(super) struct Grant {
     pub(super) object: String,
     /// A set such as `group:eng#member`, or a subject such as `user:ada` or `user:*`.
     pub(super) who: String,
-    pub(super) standing: GrantKind,
+    pub(super) grant_kind: GrantKind,
     /// When the grant expires.
     pub(super) until: Option<TimestampMs>,
 }

@@ -14,11 +14,11 @@ use super::rows::{Grant, GrantKind};
 use super::table_plan::{Node, written};
 
 /// The most cached nodes; beyond that, the cache is cleared.
-const MAX_KNOWN: usize = 500_000;
+const MAX_CACHED_NODES: usize = 500_000;
 /// The most evaluation steps for one caveat.
-const CAVEAT_STEPS: u64 = 100_000;
+const MAX_CAVEAT_STEPS: u64 = 100_000;
 /// No expiration.
-const EVER: TimestampMs = TimestampMs(u64::MAX);
+const NO_EXPIRATION: TimestampMs = TimestampMs(u64::MAX);
 
 /// Evaluates the relationships of one state.
 pub(super) struct Sets<'s> {
@@ -44,12 +44,12 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub(super) const NONE: Self = Self { until: EVER, is_conditional: false };
+    pub(super) const NONE: Self = Self { until: NO_EXPIRATION, is_conditional: false };
 
     /// The values for a row.
-    pub(super) fn of_row(self) -> (GrantKind, Option<TimestampMs>) {
-        let standing = if self.is_conditional { GrantKind::Conditional } else { GrantKind::Allowed };
-        (standing, (self.until != EVER).then_some(self.until))
+    pub(super) fn row_values(self) -> (GrantKind, Option<TimestampMs>) {
+        let grant_kind = if self.is_conditional { GrantKind::Conditional } else { GrantKind::Allowed };
+        (grant_kind, (self.until != NO_EXPIRATION).then_some(self.until))
     }
 }
 
@@ -59,7 +59,7 @@ impl<'s> Sets<'s> {
     }
 
     /// The limits of a relationship; `None` if it has no effect.
-    pub(super) fn judge(&self, key: &TupleKey, qualifiers: &Qualifiers) -> Option<Limits> {
+    pub(super) fn relationship_limits(&self, key: &TupleKey, qualifiers: &Qualifiers) -> Option<Limits> {
         let TupleKey { resource, relation, subject } = key;
         let written = written(self.schema, &(resource.object_type.clone(), relation.clone()))?;
         self.counts(&written.allowed, &SubjectRow::of(subject, qualifiers))
@@ -70,7 +70,7 @@ impl<'s> Sets<'s> {
         if qualifiers.expired(self.now) {
             return None;
         }
-        let until = qualifiers.expires_at.unwrap_or(EVER);
+        let until = qualifiers.expires_at.unwrap_or(NO_EXPIRATION);
         let Some(CaveatUse { name, context_json }) = &qualifiers.caveat else {
             return Some(Limits { until, is_conditional: false });
         };
@@ -80,7 +80,7 @@ impl<'s> Sets<'s> {
             CaveatContext::from_json_text(context_json)
         };
         let outcome = self.schema.caveats.get(name.as_str()).zip(stored.ok()).and_then(|(caveat, stored)| {
-            let mut steps = CAVEAT_STEPS;
+            let mut steps = MAX_CAVEAT_STEPS;
             caveat.evaluate_within(&stored, &CaveatContext::new(), &mut steps).ok()
         });
         match outcome {
@@ -97,8 +97,8 @@ impl<'s> Sets<'s> {
         let (certain, has_open) = self.reach(&start, false)?;
         let mut grants = Vec::new();
         let grant = |set: &str, limits: Limits| {
-            let (standing, until) = limits.of_row();
-            Grant { object: object.object_id.to_string(), who: set.to_owned(), standing, until }
+            let (grant_kind, until) = limits.row_values();
+            Grant { object: object.object_id.to_string(), who: set.to_owned(), grant_kind, until }
         };
         for (set, until) in &certain {
             grants.push(grant(set, Limits { until: *until, is_conditional: false }));
@@ -117,7 +117,7 @@ impl<'s> Sets<'s> {
     /// The sets reachable from `start`, each with its expiration; and whether there were conditional links. Follows
     /// these only if `open`.
     fn reach(&mut self, start: &Node, open: bool) -> Result<(BTreeMap<String, TimestampMs>, bool), StoreError> {
-        let mut best: HashMap<Node, TimestampMs> = HashMap::from([(start.clone(), EVER)]);
+        let mut best: HashMap<Node, TimestampMs> = HashMap::from([(start.clone(), NO_EXPIRATION)]);
         let mut queue = vec![start.clone()];
         let mut sets = BTreeMap::new();
         let mut has_open = false;
@@ -169,7 +169,7 @@ impl<'s> Sets<'s> {
                 }
             }
         }
-        if self.known.len() >= MAX_KNOWN {
+        if self.known.len() >= MAX_CACHED_NODES {
             self.known.clear();
         }
         let links = Rc::new(links);

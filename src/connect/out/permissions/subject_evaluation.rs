@@ -15,7 +15,7 @@ use super::table_plan::{TableKind, TablePlan};
 
 /// The most expirations checked for one row, one after the other. A longer grant gets the last of them, and is
 /// evaluated again then.
-const MAX_ENDS: usize = 16;
+const MAX_EXPIRATIONS: usize = 16;
 
 /// Evaluates subjects in one state.
 pub(super) struct SubjectEvaluator<'s> {
@@ -27,14 +27,14 @@ pub(super) struct SubjectEvaluator<'s> {
 }
 
 impl SubjectEvaluator<'_> {
-    /// The subjects that have the permission of `shape` on `object`.
-    pub(super) fn grants(&self, shape: &TablePlan, object: &ObjectRef) -> Result<Vec<Grant>, Error> {
-        let TableKind::Each { subjects, .. } = &shape.kind else { return Ok(Vec::new()) };
+    /// The subjects that have the permission of `table_plan` on `object`.
+    pub(super) fn grants(&self, table_plan: &TablePlan, object: &ObjectRef) -> Result<Vec<Grant>, Error> {
+        let TableKind::Each { subjects, .. } = &table_plan.kind else { return Ok(Vec::new()) };
         let mut rows = BTreeMap::new();
         for subject_type in subjects {
             let question = SubjectQuestion {
                 resource: object.clone(),
-                permission: shape.member.clone(),
+                permission: table_plan.member.clone(),
                 subject_type: subject_type.clone(),
                 subject_relation: None,
             };
@@ -43,17 +43,17 @@ impl SubjectEvaluator<'_> {
             let turn = BatchContext { now: self.now, ..BatchContext::default() };
             while let Some(found) = lookup.next_batch(self.plan, self.view, &turn)? {
                 for found in found {
-                    self.found(shape, object, subject_type, found, &mut rows)?;
+                    self.found(table_plan, object, subject_type, found, &mut rows)?;
                 }
             }
         }
-        let grant = |((who, standing), until)| Grant { object: object.object_id.to_string(), who, standing, until };
+        let grant = |((who, grant_kind), until)| Grant { object: object.object_id.to_string(), who, grant_kind, until };
         Ok(rows.into_iter().map(grant).collect())
     }
 
     fn found(
         &self,
-        shape: &TablePlan,
+        table_plan: &TablePlan,
         object: &ObjectRef,
         subject_type: &TypeName,
         found: FoundSubject,
@@ -67,8 +67,8 @@ impl SubjectEvaluator<'_> {
             rows.insert((who, GrantKind::Excluded), None);
         }
         let who = format!("{subject_type}:{}", found.id);
-        if let Some((standing, until)) = self.row(shape, object, subject_type, &found.id, &found.decision)? {
-            rows.insert((who, standing), until);
+        if let Some((grant_kind, until)) = self.row(table_plan, object, subject_type, &found.id, &found.decision)? {
+            rows.insert((who, grant_kind), until);
         }
         Ok(())
     }
@@ -76,26 +76,30 @@ impl SubjectEvaluator<'_> {
     /// The grants for pairs of an object and a subject.
     pub(super) fn pairs(
         &self,
-        shape: &TablePlan,
+        table_plan: &TablePlan,
         pairs: &BTreeSet<(ObjectId, SubjectRef)>,
     ) -> Result<Vec<Grant>, Error> {
-        let TableKind::Each { subjects, everyone, .. } = &shape.kind else { return Ok(Vec::new()) };
+        let TableKind::Each { subjects, everyone, .. } = &table_plan.kind else { return Ok(Vec::new()) };
         let mut grants = Vec::new();
         for (object_id, subject) in pairs {
             let subject_type = &subject.object.object_type;
             if !subjects.contains(subject_type) {
                 continue;
             }
-            let object = ObjectRef { object_type: shape.definition.clone(), object_id: object_id.clone() };
+            let object = ObjectRef { object_type: table_plan.definition.clone(), object_id: object_id.clone() };
             let id = &subject.object.object_id;
-            let decision = self.decide(shape, &object, subject_type, id, self.now)?.0;
-            let grant =
-                |standing, until| Grant { object: object_id.to_string(), who: subject.to_string(), standing, until };
-            let row = self.row(shape, &object, subject_type, id, &decision)?;
-            grants.extend(row.map(|(standing, until)| grant(standing, until)));
+            let decision = self.decide(table_plan, &object, subject_type, id, self.now)?.0;
+            let grant = |grant_kind, until| Grant {
+                object: object_id.to_string(),
+                who: subject.to_string(),
+                grant_kind,
+                until,
+            };
+            let row = self.row(table_plan, &object, subject_type, id, &decision)?;
+            grants.extend(row.map(|(grant_kind, until)| grant(grant_kind, until)));
             // A subject that has less than everyone needs a row of its own.
             if *everyone && decision != Decision::Allowed {
-                let everyone = self.decide(shape, &object, subject_type, &self.nobody, self.now)?.0;
+                let everyone = self.decide(table_plan, &object, subject_type, &self.nobody, self.now)?.0;
                 grants.extend((everyone != Decision::Denied).then(|| grant(GrantKind::Excluded, None)));
             }
         }
@@ -105,36 +109,36 @@ impl SubjectEvaluator<'_> {
     /// The row for a decision, with its expiration; `None` for a denial.
     fn row(
         &self,
-        shape: &TablePlan,
+        table_plan: &TablePlan,
         object: &ObjectRef,
         subject_type: &TypeName,
         id: &ObjectId,
         decision: &Decision,
     ) -> Result<Option<(GrantKind, Option<TimestampMs>)>, Error> {
-        let standing = match decision {
+        let grant_kind = match decision {
             Decision::Denied => return Ok(None),
             Decision::Allowed => GrantKind::Allowed,
             Decision::Conditional { .. } => GrantKind::Conditional,
         };
-        let TableKind::Each { expires: true, .. } = shape.kind else { return Ok(Some((standing, None))) };
+        let TableKind::Each { expires: true, .. } = table_plan.kind else { return Ok(Some((grant_kind, None))) };
         let mut at = self.now;
-        for _ in 0..MAX_ENDS {
-            let (later, holds_until) = self.decide(shape, object, subject_type, id, at)?;
+        for _ in 0..MAX_EXPIRATIONS {
+            let (later, holds_until) = self.decide(table_plan, object, subject_type, id, at)?;
             if std::mem::discriminant(&later) != std::mem::discriminant(decision) {
                 break;
             }
             match holds_until {
-                None => return Ok(Some((standing, None))),
+                None => return Ok(Some((grant_kind, None))),
                 Some(next) => at = next,
             }
         }
-        Ok(Some((standing, Some(at))))
+        Ok(Some((grant_kind, Some(at))))
     }
 
     /// The result of a check at that time, and until when it holds.
     fn decide(
         &self,
-        shape: &TablePlan,
+        table_plan: &TablePlan,
         object: &ObjectRef,
         subject_type: &TypeName,
         id: &ObjectId,
@@ -145,7 +149,7 @@ impl SubjectEvaluator<'_> {
         let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
         let view = self.view;
         let budget = Budget::default();
-        let outcome = check(self.plan, view, object, &shape.member, &subject, &check_context, &budget)?;
+        let outcome = check(self.plan, view, object, &table_plan.member, &subject, &check_context, &budget)?;
         Ok((outcome.decision, outcome.holds_until))
     }
 }

@@ -81,16 +81,18 @@ struct Dependencies {
 
 impl TablePlans {
     /// Builds the shapes from `schema`. An error names the permission, and says what to do.
-    pub(super) fn of(schema: &Schema, questions: &[Question]) -> Result<Self, String> {
-        let mut shapes = Self::default();
+    pub(super) fn new(schema: &Schema, questions: &[Question]) -> Result<Self, String> {
+        let mut table_plans = Self::default();
         for question in questions {
-            let shape = shapes.shape(schema, question).map_err(|why| format!("{question} cannot be a table: {why}"))?;
-            shapes.all.push(shape);
+            let table_plan = table_plans
+                .table_plan(schema, question)
+                .map_err(|why| format!("{question} cannot be a table: {why}"))?;
+            table_plans.all.push(table_plan);
         }
-        Ok(shapes)
+        Ok(table_plans)
     }
 
-    fn shape(&mut self, schema: &Schema, question: &Question) -> Result<TablePlan, String> {
+    fn table_plan(&mut self, schema: &Schema, question: &Question) -> Result<TablePlan, String> {
         let Question { definition, member } = question;
         let member = member.clone().ok_or("name a permission of the type")?;
         if schema.member(definition.as_str(), member.as_str()).is_none() {
@@ -100,7 +102,7 @@ impl TablePlans {
             const OWN: &str = "by `self`, every object has it on itself, and the cluster does not know all objects";
             return Err(OWN.to_owned());
         }
-        let met = self.meet(schema, (definition.clone(), member.clone()));
+        let met = self.collect_dependencies(schema, (definition.clone(), member.clone()));
         if let Some(read) = met.of_subject {
             return Err(format!("it reads `{read}`, so a change of one subject could change the rows of all objects"));
         }
@@ -115,7 +117,7 @@ impl TablePlans {
     }
 
     /// Collects everything that `start` depends on, and records the reverse dependencies.
-    fn meet(&mut self, schema: &Schema, start: TypeMember) -> Dependencies {
+    fn collect_dependencies(&mut self, schema: &Schema, start: TypeMember) -> Dependencies {
         let mut met = Dependencies { is_union: true, ..Dependencies::default() };
         let mut open = vec![start.clone()];
         met.places.insert(start);
@@ -215,7 +217,7 @@ impl TablePlans {
     }
 
     /// Whether a relationship affects other subjects, and not only its own.
-    pub(super) fn leads_on(&self, key: &TupleKey) -> bool {
+    pub(super) fn affects_other_subjects(&self, key: &TupleKey) -> bool {
         let place = (key.resource.object_type.clone(), key.relation.clone());
         key.subject.relation.is_some() || self.followed.contains(&place)
     }

@@ -12,31 +12,31 @@ use crate::postgres::{PositionTable, PostgresError, array};
 
 const MEMBERS: &str = "members";
 /// The longest name that PostgreSQL supports, less the suffixes added here.
-const NAME_BYTES: usize = 55;
+const MAX_NAME_BYTES: usize = 55;
 
 /// The tables of an output.
 pub(super) struct Tables {
     names: Vec<String>,
     /// The number of rows in each table.
     rows: Vec<i64>,
-    most_rows: u64,
+    max_rows: u64,
     /// Whether to delete all rows that are not written now.
     is_whole: bool,
 }
 
 /// The name of the function for a permission: `document_view`. Its table has the suffix `_rows`.
-pub fn function_name(shape: &TablePlan) -> String {
+pub fn function_name(table_plan: &TablePlan) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-    format!("{}_{}", shape.definition, shape.member).chars().map(plain).collect()
+    format!("{}_{}", table_plan.definition, table_plan.member).chars().map(plain).collect()
 }
 
 /// Checks that every permission gets its own table name.
-pub(super) fn judge_names(shapes: &[TablePlan]) -> Result<(), String> {
-    let names: Vec<String> = shapes.iter().map(function_name).collect();
+pub(super) fn validate_names(table_plans: &[TablePlan]) -> Result<(), String> {
+    let names: Vec<String> = table_plans.iter().map(function_name).collect();
     for (at, name) in names.iter().enumerate() {
-        let definition = &shapes[at].definition;
-        let member = &shapes[at].member;
-        if name.len() > NAME_BYTES || name == MEMBERS || name == "position" {
+        let definition = &table_plans[at].definition;
+        let member = &table_plans[at].member;
+        if name.len() > MAX_NAME_BYTES || name == MEMBERS || name == "position" {
             return Err(format!("{definition}#{member} cannot be a table: its name would be too long, or another's"));
         }
         if names[..at].contains(name) {
@@ -46,8 +46,8 @@ pub(super) fn judge_names(shapes: &[TablePlan]) -> Result<(), String> {
     Ok(())
 }
 
-fn table(home: &PositionTable, name: &str) -> String {
-    home.name(&format!("{name}_rows"))
+fn table(position_table: &PositionTable, name: &str) -> String {
+    position_table.name(&format!("{name}_rows"))
 }
 
 fn time(until: Option<TimestampMs>) -> Option<String> {
@@ -66,66 +66,72 @@ fn times(values: impl IntoIterator<Item = Option<TimestampMs>>) -> Option<String
 impl Tables {
     /// Creates the tables in an open transaction, in which all rows must be written. Drops tables of other permissions.
     pub(super) async fn make(
-        home: &mut PositionTable,
-        shapes: &[TablePlan],
-        most_rows: u64,
+        position_table: &mut PositionTable,
+        table_plans: &[TablePlan],
+        max_rows: u64,
     ) -> Result<Self, PostgresError> {
-        let names: Vec<String> = shapes.iter().map(function_name).collect();
-        let members = home.name(MEMBERS);
-        home.define(&format!(
+        let names: Vec<String> = table_plans.iter().map(function_name).collect();
+        let members = position_table.name(MEMBERS);
+        position_table.define(&format!(
             "CREATE TABLE IF NOT EXISTS {members} (subject text NOT NULL, set text NOT NULL, conditional bool NOT NULL, \
              until timestamptz, PRIMARY KEY (subject, set)); \
              CREATE TEMP TABLE seen_members (subject text, set text) ON COMMIT DROP; \
              CREATE TEMP TABLE seen_objects (at int, object_id text) ON COMMIT DROP"
         ))
         .await?;
-        for (shape, name) in shapes.iter().zip(&names) {
-            let table = table(home, name);
-            home.define(&format!(
+        for (table_plan, name) in table_plans.iter().zip(&names) {
+            let table = table(position_table, name);
+            position_table.define(&format!(
                 "CREATE TABLE IF NOT EXISTS {table} (object_id text NOT NULL, who text NOT NULL, standing text NOT NULL, \
                  until timestamptz, PRIMARY KEY (object_id, who, standing)); \
                  CREATE INDEX IF NOT EXISTS {} ON {table} (who, object_id); {}",
                 index_name(name),
-                function(&home.name(name), &table, &members, &shape.kind)
+                function(&position_table.name(name), &table, &members, &table_plan.kind)
             ))
             .await?;
         }
-        let tables = Self { rows: vec![0; names.len()], names, most_rows, is_whole: true };
-        tables.drop_others(home).await?;
+        let tables = Self { rows: vec![0; names.len()], names, max_rows, is_whole: true };
+        tables.drop_others(position_table).await?;
         Ok(tables)
     }
 
-    async fn drop_others(&self, home: &mut PositionTable) -> Result<(), PostgresError> {
+    async fn drop_others(&self, position_table: &mut PositionTable) -> Result<(), PostgresError> {
         let sql = "SELECT left(c.relname, -5) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
                    WHERE c.relkind = 'r' AND n.nspname = $1 AND c.relname LIKE '%\\_rows'";
-        let found = home.run(sql, &[vec![Some(home.schema().to_owned())]]).await?;
+        let found = position_table.run(sql, &[vec![Some(position_table.schema().to_owned())]]).await?;
         for name in found.into_iter().filter_map(|row| row.into_iter().next().flatten()) {
             if !self.names.contains(&name) {
-                let function = home.name(&name);
-                let table = table(home, &name);
-                home.define(&format!("DROP FUNCTION IF EXISTS {function}(text, bool); DROP TABLE {table}")).await?;
+                let function = position_table.name(&name);
+                let table = table(position_table, &name);
+                position_table
+                    .define(&format!("DROP FUNCTION IF EXISTS {function}(text, bool); DROP TABLE {table}"))
+                    .await?;
             }
         }
         Ok(())
     }
 
     /// Writes a part in the open transaction.
-    pub(super) async fn write(&mut self, home: &mut PositionTable, part: &RowBatch) -> Result<usize, ConnectorError> {
+    pub(super) async fn write(
+        &mut self,
+        position_table: &mut PositionTable,
+        part: &RowBatch,
+    ) -> Result<usize, ConnectorError> {
         match part {
-            RowBatch::Members { there, gone } => self.members(home, there, gone).await?,
+            RowBatch::Members { there, gone } => self.members(position_table, there, gone).await?,
             RowBatch::Objects { of, objects, grants } => {
                 let objects = texts(objects.iter().map(String::as_str));
                 if self.is_whole {
                     let sql = "INSERT INTO seen_objects SELECT $1::int, unnest($2::text[])";
-                    home.run(sql, &[vec![Some(of.to_string()), objects.clone()]]).await?;
+                    position_table.run(sql, &[vec![Some(of.to_string()), objects.clone()]]).await?;
                 }
-                self.grants(home, *of, "t.object_id = ANY ($5::text[])", vec![objects], grants).await?;
+                self.grants(position_table, *of, "t.object_id = ANY ($5::text[])", vec![objects], grants).await?;
             }
             RowBatch::Pairs { of, pairs, grants } => {
                 let objects = texts(pairs.iter().map(|(object, _)| object.as_str()));
                 let subjects = texts(pairs.iter().map(|(_, subject)| subject.as_str()));
                 const PAIRS: &str = "(t.object_id, t.who) IN (SELECT * FROM unnest($5::text[], $6::text[]))";
-                self.grants(home, *of, PAIRS, vec![objects, subjects], grants).await?;
+                self.grants(position_table, *of, PAIRS, vec![objects, subjects], grants).await?;
             }
             RowBatch::Done => {}
         }
@@ -138,11 +144,11 @@ impl Tables {
 
     async fn members(
         &self,
-        home: &mut PositionTable,
+        position_table: &mut PositionTable,
         there: &[Membership],
         gone: &[(String, String)],
     ) -> Result<(), PostgresError> {
-        let table = home.name(MEMBERS);
+        let table = position_table.name(MEMBERS);
         let subjects = there.iter().map(|it| it.subject.as_str());
         let sets = there.iter().map(|it| it.set.as_str());
         let keys = vec![texts(subjects), texts(sets)];
@@ -154,9 +160,11 @@ impl Tables {
                  ON CONFLICT (subject, set) DO UPDATE SET conditional = excluded.conditional, until = excluded.until \
                  WHERE (t.conditional, t.until) IS DISTINCT FROM (excluded.conditional, excluded.until)"
             );
-            home.run(&sql, &[[keys.clone(), vec![conditional, until]].concat()]).await?;
+            position_table.run(&sql, &[[keys.clone(), vec![conditional, until]].concat()]).await?;
             if self.is_whole {
-                home.run("INSERT INTO seen_members SELECT * FROM unnest($1::text[], $2::text[])", &[keys]).await?;
+                position_table
+                    .run("INSERT INTO seen_members SELECT * FROM unnest($1::text[], $2::text[])", &[keys])
+                    .await?;
             }
         }
         if !gone.is_empty() {
@@ -165,7 +173,7 @@ impl Tables {
             let keys = vec![texts(subjects), texts(sets)];
             let sql =
                 format!("DELETE FROM {table} WHERE (subject, set) IN (SELECT * FROM unnest($1::text[], $2::text[]))");
-            home.run(&sql, &[keys]).await?;
+            position_table.run(&sql, &[keys]).await?;
         }
         Ok(())
     }
@@ -173,13 +181,13 @@ impl Tables {
     /// Replaces all rows that match `of_them` by `grants`.
     async fn grants(
         &mut self,
-        home: &mut PositionTable,
+        position_table: &mut PositionTable,
         of: usize,
         of_them: &str,
         them: Vec<Option<String>>,
         grants: &[Grant],
     ) -> Result<(), ConnectorError> {
-        let table = table(home, &self.names[of]);
+        let table = table(position_table, &self.names[of]);
         let sql = format!(
             "WITH told AS (SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::timestamptz[]) \
              AS told (object_id, who, standing, until)), \
@@ -190,46 +198,48 @@ impl Tables {
              SELECT (SELECT count(*) FROM put WHERE is_new) - (SELECT count(*) FROM gone)"
         );
         let column = |of: fn(&Grant) -> &str| texts(grants.iter().map(of));
-        let mut values = vec![column(|it| &it.object), column(|it| &it.who), column(|it| it.standing.text())];
+        let mut values = vec![column(|it| &it.object), column(|it| &it.who), column(|it| it.grant_kind.text())];
         values.push(times(grants.iter().map(|it| it.until)));
         values.extend(them);
-        let counted = home.run(&sql, &[values]).await?;
+        let counted = position_table.run(&sql, &[values]).await?;
         self.rows[of] += number(&counted);
-        self.judge_size(of)
+        self.validate_size(of)
     }
 
-    fn judge_size(&self, of: usize) -> Result<(), ConnectorError> {
+    fn validate_size(&self, of: usize) -> Result<(), ConnectorError> {
         let name = &self.names[of];
         let rows = self.rows[of];
-        let most = self.most_rows;
-        if u64::try_from(rows).is_ok_and(|rows| rows > most) {
+        let limit = self.max_rows;
+        if u64::try_from(rows).is_ok_and(|rows| rows > limit) {
             return Err(ConnectorError::Setup(format!(
-                "{name} would have more than {most} rows, and stays as it was; raise most_rows, or leave the permission out"
+                "{name} would have more than {limit} rows, and stays as it was; raise most_rows, or leave the permission out"
             )));
         }
         Ok(())
     }
 
     /// Ends a write. After a complete one, deletes the rows that were not written.
-    pub(super) async fn finish(&mut self, home: &mut PositionTable) -> Result<(), ConnectorError> {
+    pub(super) async fn finish(&mut self, position_table: &mut PositionTable) -> Result<(), ConnectorError> {
         if !std::mem::take(&mut self.is_whole) {
             return Ok(());
         }
-        let members = home.name(MEMBERS);
-        home.define(&format!(
-            "ANALYZE seen_members; ANALYZE seen_objects; DELETE FROM {members} t WHERE NOT EXISTS \
+        let members = position_table.name(MEMBERS);
+        position_table
+            .define(&format!(
+                "ANALYZE seen_members; ANALYZE seen_objects; DELETE FROM {members} t WHERE NOT EXISTS \
              (SELECT FROM seen_members s WHERE (s.subject, s.set) = (t.subject, t.set)); ANALYZE {members}"
-        ))
-        .await?;
-        for of in 0..self.names.len() {
-            let table = table(home, &self.names[of]);
-            home.define(&format!(
-                "DELETE FROM {table} t WHERE NOT EXISTS \
-                 (SELECT FROM seen_objects s WHERE s.at = {of} AND s.object_id = t.object_id); ANALYZE {table}"
             ))
             .await?;
-            self.rows[of] = number(&home.run(&format!("SELECT count(*) FROM {table}"), &[Vec::new()]).await?);
-            self.judge_size(of)?;
+        for of in 0..self.names.len() {
+            let table = table(position_table, &self.names[of]);
+            position_table
+                .define(&format!(
+                    "DELETE FROM {table} t WHERE NOT EXISTS \
+                 (SELECT FROM seen_objects s WHERE s.at = {of} AND s.object_id = t.object_id); ANALYZE {table}"
+                ))
+                .await?;
+            self.rows[of] = number(&position_table.run(&format!("SELECT count(*) FROM {table}"), &[Vec::new()]).await?);
+            self.validate_size(of)?;
         }
         Ok(())
     }

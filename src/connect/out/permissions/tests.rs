@@ -127,11 +127,11 @@ impl Tables {
             RowBatch::Objects { of, objects, grants } => {
                 self.rows[of].retain(|(object, ..), _| !objects.contains(object));
                 seen.1.extend(objects.into_iter().map(|object| (of, object)));
-                self.rows[of].extend(grants.into_iter().map(|it| ((it.object, it.who, it.standing), it.until)));
+                self.rows[of].extend(grants.into_iter().map(|it| ((it.object, it.who, it.grant_kind), it.until)));
             }
             RowBatch::Pairs { of, pairs, grants } => {
                 self.rows[of].retain(|(object, who, _), _| !pairs.contains(&(object.clone(), who.clone())));
-                self.rows[of].extend(grants.into_iter().map(|it| ((it.object, it.who, it.standing), it.until)));
+                self.rows[of].extend(grants.into_iter().map(|it| ((it.object, it.who, it.grant_kind), it.until)));
             }
             RowBatch::Done => {}
         }
@@ -151,46 +151,48 @@ impl Tables {
         let lasts = |until: &Option<TimestampMs>| until.is_none_or(|until| until > now);
         let mut rows = self.rows[of].iter().filter(|((id, ..), until)| id == object && lasts(until));
         let excluded = (object.to_owned(), subject.to_owned(), GrantKind::Excluded);
-        rows.any(|((_, who, standing), _)| match kind {
+        rows.any(|((_, who, grant_kind), _)| match kind {
             TableKind::Sets => [subject, &everyone].into_iter().any(|subject| {
                 let member = self.members.get(&(who.clone(), subject.to_owned()));
                 member.is_some_and(|(open, until)| {
-                    lasts(until) && (conditional || *standing == GrantKind::Allowed && !open)
+                    lasts(until) && (conditional || *grant_kind == GrantKind::Allowed && !open)
                 })
             }),
             TableKind::Each { .. } => {
-                let counts = *standing == GrantKind::Allowed || conditional && *standing == GrantKind::Conditional;
+                let counts = *grant_kind == GrantKind::Allowed || conditional && *grant_kind == GrantKind::Conditional;
                 counts && (who == subject || *who == everyone && !self.rows[of].contains_key(&excluded))
             }
         })
     }
 }
 
-fn compare(state: &PartialReplicaState, shapes: &TablePlans, tables: &Tables, seed: u64) {
-    for (of, shape) in shapes.all.iter().enumerate() {
+fn compare(state: &PartialReplicaState, table_plans: &TablePlans, tables: &Tables, seed: u64) {
+    for (of, table_plan) in table_plans.all.iter().enumerate() {
         for (object, subject) in (0..4).flat_map(|object| (0..10).map(move |subject| (object, subject))) {
             let subject = if subject < 5 { format!("user:{subject}") } else { format!("bot:{}", subject - 5) };
             let (subject_type, id) = subject.split_once(':').expect("an object");
             let of_subject = SubjectRef::new(subject_type, id, "").expect("valid");
-            let resource = ObjectRef::new(shape.definition.as_str(), &object.to_string()).expect("valid");
+            let resource = ObjectRef::new(table_plan.definition.as_str(), &object.to_string()).expect("valid");
             for later in [0, HOUR + HOUR / 2, 2 * HOUR + HOUR / 2] {
                 let now = TimestampMs(state.now().0 + later);
                 let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
                 let plan = state.plan();
                 let view = state.view();
                 let budget = Budget::default();
-                let checked = check(plan, view, &resource, &shape.member, &of_subject, &check_context, &budget);
+                let checked = check(plan, view, &resource, &table_plan.member, &of_subject, &check_context, &budget);
                 let decision = checked.expect("it can be decided").decision;
-                let said = [false, true]
-                    .map(|conditional| tables.has(of, &shape.kind, &object.to_string(), &subject, conditional, now));
+                let message = [false, true].map(|conditional| {
+                    tables.has(of, &table_plan.kind, &object.to_string(), &subject, conditional, now)
+                });
                 let expected = [decision == Decision::Allowed, decision != Decision::Denied];
                 // For subjects that have the permission only through everyone, conditions are part of the answer for
                 // everyone.
-                let fits = said == expected || matches!(shape.kind, TableKind::Each { .. }) && said[0] == expected[0];
+                let fits = message == expected
+                    || matches!(table_plan.kind, TableKind::Each { .. }) && message[0] == expected[0];
                 assert!(
                     fits,
-                    "seed {seed}: {resource}#{} {subject} in {later} ms: {said:?}, not {expected:?}",
-                    shape.member
+                    "seed {seed}: {resource}#{} {subject} in {later} ms: {message:?}, not {expected:?}",
+                    table_plan.member
                 );
             }
         }
@@ -224,8 +226,8 @@ fn follow(seed: u64) {
     let first = held.state().expect("it is loaded");
     let now = first.now();
     let questions: Vec<_> = QUESTIONS.iter().map(|text| text.parse().expect("valid")).collect();
-    let shapes = Arc::new(TablePlans::of(first.plan().schema(), &questions).expect("each can be a table"));
-    assert_eq!(shapes.all.iter().filter(|shape| shape.kind == TableKind::Sets).count(), 2);
+    let table_plans = Arc::new(TablePlans::new(first.plan().schema(), &questions).expect("each can be a table"));
+    assert_eq!(table_plans.all.iter().filter(|table_plan| table_plan.kind == TableKind::Sets).count(), 2);
     let mut tables = Tables { rows: vec![BTreeMap::new(); questions.len()], ..Tables::default() };
     for index in 2..60 {
         let mut touched = BTreeSet::new();
@@ -243,7 +245,7 @@ fn follow(seed: u64) {
         let state = Arc::new(held.state().expect("it changed"));
         let is_whole = index % 20 == 0;
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, BTreeSet::new()) };
-        let mut parts = work(Arc::clone(&state), Arc::clone(&shapes), wanted).expect("there are threads");
+        let mut parts = work(Arc::clone(&state), Arc::clone(&table_plans), wanted).expect("there are threads");
         let mut seen = Default::default();
         let mut is_done = false;
         while let Some(part) = parts.blocking_recv() {
@@ -258,7 +260,7 @@ fn follow(seed: u64) {
                 rows.retain(|(object, ..), _| seen.1.contains(&(of, object.clone())));
             }
         }
-        compare(&state, &shapes, &tables, seed);
+        compare(&state, &table_plans, &tables, seed);
     }
 }
 
@@ -281,11 +283,11 @@ fn what_cannot_be_a_table_says_why() {
         definition doc { relation owner: user; permission view = owner; permission edit = owner & subject.staff }",
     )
     .expect("valid");
-    for (question, said) in
+    for (question, message) in
         [("user#salary", "self"), ("doc#edit", "subject.staff"), ("doc#fly", "no such"), ("doc", "name a permission")]
     {
         let why = super::plan_tables(&schema, &[question.parse().expect("valid")]).expect_err(question).to_string();
-        assert!(why.contains(question) && why.contains(said), "{why}");
+        assert!(why.contains(question) && why.contains(message), "{why}");
     }
     assert_eq!(super::plan_tables(&schema, &["doc#view".parse().expect("valid")]).expect("it can").len(), 1);
 }

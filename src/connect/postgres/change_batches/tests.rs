@@ -35,7 +35,7 @@ fn recorded() -> BTreeMap<&'static str, Vec<Vec<u8>>> {
 }
 
 /// The mapped tables by the numbers that the recorded messages have for them.
-fn feed() -> BatchBuilder {
+fn builder() -> BatchBuilder {
     let mapping = Arc::new(Mapping::parse(MAPPING).expect("valid"));
     let mut followed = FollowedTables::default();
     for message in recorded().values().flatten() {
@@ -50,9 +50,9 @@ fn feed() -> BatchBuilder {
 
 /// The changes of rows in each batch, in order; followed by the truncated tables, and by `…` in the middle of a
 /// transaction.
-fn outcome(feed: &mut BatchBuilder) -> Vec<String> {
+fn outcome(builder: &mut BatchBuilder) -> Vec<String> {
     let mut batches = Vec::new();
-    while let Some(Batch { changes, emptied, end, .. }) = feed.take() {
+    while let Some(Batch { changes, emptied, end, .. }) = builder.take() {
         let text = |(table, key, change): (TableName, RowKey, Change)| match change.state {
             State::Gone => format!("{} {key} gone", table.name),
             State::Present { table: bound, values } if bound.lacks_a_value(&values) => {
@@ -96,10 +96,10 @@ fn a_real_server_is_understood() {
         // `level` has a domain of int, `code` is a char(5), and `name` has a domain of such a domain.
         ("typed", vec!["typed 1 document:1#viewer@user:ab-c, typed 2 ".to_owned()]),
     ] {
-        let mut feed = feed();
-        recorded[part].iter().for_each(|message| feed.read(message).expect(part));
-        assert!(feed.open.is_none());
-        assert_eq!(outcome(&mut feed), expected, "{part}");
+        let mut builder = builder();
+        recorded[part].iter().for_each(|message| builder.read(message).expect(part));
+        assert!(builder.open.is_none());
+        assert_eq!(outcome(&mut builder), expected, "{part}");
     }
     assert!(!recorded.contains_key("rolled back"), "nothing arrives of it");
 }
@@ -107,19 +107,19 @@ fn a_real_server_is_understood() {
 #[test]
 fn transactions_are_gathered_while_nobody_takes_them() {
     let recorded = recorded();
-    let mut feed = feed();
+    let mut builder = builder();
     for message in ["large", "unchanged", "update"].iter().flat_map(|part| &recorded[part]) {
-        feed.read(message).expect("valid");
+        builder.read(message).expect("valid");
     }
     let long = "o".repeat(1_000);
     let expected = format!("folders 2 folder:2#parent@folder:3, wide 1 document:1#owner@user:{long}");
-    assert_eq!(outcome(&mut feed), [expected], "what is left out of a change is known from the one before");
+    assert_eq!(outcome(&mut builder), [expected], "what is left out of a change is known from the one before");
 }
 
 #[test]
 fn a_mapped_column_that_is_gone_stops_the_feed() {
-    let mut feed = feed();
-    let ends = recorded()["column gone"].iter().find_map(|message| feed.read(message).err());
+    let mut builder = builder();
+    let ends = recorded()["column gone"].iter().find_map(|message| builder.read(message).err());
     let said = ends.expect("it does not fit").to_string();
     assert!(said.contains("has no column \"parent\""), "{said}");
 }
@@ -136,31 +136,31 @@ fn a_table_keeps_its_number_under_any_name() {
         message
     };
     let recorded = recorded();
-    let mut feed = feed();
+    let mut builder = builder();
     for message in &recorded["insert"] {
-        feed.read(message).expect("valid");
+        builder.read(message).expect("valid");
     }
-    assert!(!feed.take_redefined());
+    assert!(!builder.take_redefined());
     for message in recorded["delete"].iter().map(renamed) {
-        feed.read(&message).expect("valid");
+        builder.read(&message).expect("valid");
     }
-    assert!(feed.take_redefined(), "the catalog has news");
-    assert_eq!(outcome(&mut feed), ["folders 2 folder:2#parent@folder:1, folders 1 gone"]);
+    assert!(builder.take_redefined(), "the catalog has news");
+    assert_eq!(outcome(&mut builder), ["folders 2 folder:2#parent@folder:1, folders 1 gone"]);
     // Another table that has the name is not this one.
     for message in &recorded["insert"] {
         let mut message = message.clone();
         if matches!(message[0], b'R' | b'I') {
             message[4] ^= 0x55;
         }
-        feed.read(&message).expect("valid");
+        builder.read(&message).expect("valid");
     }
-    assert!(feed.take_redefined(), "something has its name");
-    assert_eq!(outcome(&mut feed), [""]);
+    assert!(builder.take_redefined(), "something has its name");
+    assert_eq!(outcome(&mut builder), [""]);
 }
 
 #[test]
 fn a_change_that_does_not_say_its_row_makes_all_be_read_again() {
-    let mut feed = feed();
+    let mut builder = builder();
     let ends = recorded()["delete"].iter().find_map(|message| {
         let mut message = message.clone();
         if message[0] == b'D' {
@@ -169,7 +169,7 @@ fn a_change_that_does_not_say_its_row_makes_all_be_read_again() {
             message.truncate(8);
             message.extend(std::iter::repeat_n(b'n', columns));
         }
-        feed.read(&message).err()
+        builder.read(&message).err()
     });
     let ends = ends.expect("the row is unknown");
     assert!(matches!(&ends, PostgresError::Altered(said) if said.contains("public.folders")), "{ends}");
@@ -177,8 +177,8 @@ fn a_change_that_does_not_say_its_row_makes_all_be_read_again() {
 
 #[test]
 fn rows_that_take_over_keys_make_all_be_read_again() {
-    let mut feed = feed();
-    let ends = recorded()["shifted"].iter().find_map(|message| feed.read(message).err());
+    let mut builder = builder();
+    let ends = recorded()["shifted"].iter().find_map(|message| builder.read(message).err());
     assert!(matches!(&ends, Some(PostgresError::Altered(said)) if said.contains("public.whole")), "{ends:?}");
 }
 
@@ -188,9 +188,9 @@ fn a_large_transaction_comes_in_parts() {
     let messages = &recorded["insert"];
     let (begin, rest) = messages.split_first().expect("there are some");
     let (commit, changes) = rest.split_last().expect("there are some");
-    let mut feed = feed();
-    feed.read(begin).expect("valid");
-    changes.iter().for_each(|message| feed.read(message).expect("valid"));
+    let mut builder = builder();
+    builder.read(begin).expect("valid");
+    changes.iter().for_each(|message| builder.read(message).expect("valid"));
     let insert = changes.iter().find(|message| message[0] == b'I').expect("there is one");
     // The id is the last digit of a text with a header of one byte.
     let row = |id: u32| {
@@ -204,16 +204,16 @@ fn a_large_transaction_comes_in_parts() {
     };
     let mut parts = 0;
     for id in 10..50_000 {
-        feed.read(&row(id)).expect("valid");
-        while let Some(batch) = feed.take() {
-            assert!(batch.end.is_none() && batch.changes.len() <= BATCH_ROWS + 1);
+        builder.read(&row(id)).expect("valid");
+        while let Some(batch) = builder.take() {
+            assert!(batch.end.is_none() && batch.changes.len() <= MAX_BATCH_ROWS + 1);
             parts += 1;
         }
     }
-    feed.read(commit).expect("valid");
+    builder.read(commit).expect("valid");
     assert_eq!(parts, 2);
-    let last = feed.take().expect("the rest");
-    assert!(last.end.is_some() && last.changes.len() < BATCH_ROWS && feed.is_empty());
+    let last = builder.take().expect("the rest");
+    assert!(last.end.is_some() && last.changes.len() < MAX_BATCH_ROWS && builder.is_empty());
 }
 
 #[test]
@@ -222,12 +222,12 @@ fn whatever_is_cut_off_or_damaged_is_an_error() {
         assert!(decode(message).is_ok());
         for end in 0..message.len().min(200) {
             // Some messages are valid without their last byte, but none may cause a panic.
-            let _ = feed().read(&message[..end]);
+            let _ = builder().read(&message[..end]);
         }
         for at in 0..message.len().min(100) {
             let mut damaged = message.clone();
             damaged[at] ^= 0xFF;
-            let _ = feed().read(&damaged);
+            let _ = builder().read(&damaged);
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::security::{KeyEntry, RateLimits, Scope, ScopeLimits, key_file};
 const MAX_ISSUERS: usize = 20;
 /// Each new token is compared with all of them.
 const MAX_GRANTS: usize = 1_000;
-const LONGEST_NAME: usize = 32;
+const MAX_NAME_BYTES: usize = 32;
 
 /// An issuer whose tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl IssuerEntry {
     }
 
     /// The limits of each subject on each node; `default` applies where the entry sets none.
-    pub(super) fn allowance(&self, default: RateLimits) -> RateLimits {
+    pub(super) fn rate_limits(&self, default: RateLimits) -> RateLimits {
         RateLimits { rate: self.rate, burst: self.burst, concurrent: self.concurrent }.or(default)
     }
 
@@ -112,8 +112,8 @@ impl IssuerEntry {
 
     fn check(&self) -> Result<(), String> {
         let Self { name, url, audience, grants, .. } = self;
-        if KeyEntry::check_name(name).is_err() || name.len() > LONGEST_NAME {
-            return Err(format!("has an issuer whose name is not 1 to {LONGEST_NAME} visible ASCII characters"));
+        if KeyEntry::check_name(name).is_err() || name.len() > MAX_NAME_BYTES {
+            return Err(format!("has an issuer whose name is not 1 to {MAX_NAME_BYTES} visible ASCII characters"));
         }
         if url.is_empty() || audience.is_empty() {
             return Err(format!(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::TokenRing;
-use super::token_ring::MAX_REMEMBERED;
+use super::token_ring::MAX_CACHED_TOKENS;
 use crate::security::key_use::now_s;
 use crate::security::{Denied, IssuerEntry, KeyHolder, Keyring, LimitExceeded, RateLimits, Scope};
 
@@ -95,9 +95,9 @@ fn a_remembered_token_ends_with_its_time_its_grant_and_its_key() {
         TokenRing::default().changed(entries, setup.folder.path(), RateLimits::default()).expect("valid").expect("new");
     let at = |token: &str, now_s| ring.admit(token, blake3::hash(token.as_bytes()), Scope::Read, now_s).is_ok();
     assert_eq!([at(&token, now_s()), at(&token, ends_at_s - 1), at(&token, ends_at_s)], [true, true, false]);
-    for number in 0..10 * MAX_REMEMBERED {
+    for number in 0..10 * MAX_CACHED_TOKENS {
         assert!(at(&setup.token(json!({ "sub": format!("{number:0>200}") })), now_s()));
-        assert!(ring.sizes().0 <= MAX_REMEMBERED && ring.sizes().1 <= MAX_REMEMBERED + 1, "{:?}", ring.sizes());
+        assert!(ring.sizes().0 <= MAX_CACHED_TOKENS && ring.sizes().1 <= MAX_CACHED_TOKENS + 1, "{:?}", ring.sizes());
     }
 
     assert!(!setup.ring.reload().expect("unchanged"));
@@ -170,7 +170,7 @@ fn an_issuer_that_would_let_in_anybody_else_is_refused() {
         (format!("{ISSUER}{READERS}only.write.types = [\"doc\"]\n"), "lacks that scope"),
         (format!("{ISSUER}{READERS}").repeat(2), "twice"),
     ] {
-        let said = Setup::new(&text).err().expect(problem);
-        assert!(said.contains(problem), "{said}");
+        let message = Setup::new(&text).err().expect(problem);
+        assert!(message.contains(problem), "{message}");
     }
 }

@@ -20,11 +20,11 @@ use crate::security::key_use::{LastUse, now_s};
 use crate::security::{Denied, KeyHolder, RateLimits, Scope, TokenIdentity, Usage, scope_limits};
 
 /// The most tokens that are remembered. Others are verified again.
-pub(super) const MAX_REMEMBERED: usize = if cfg!(test) { 16 } else { 10_000 };
+pub(super) const MAX_CACHED_TOKENS: usize = if cfg!(test) { 16 } else { 10_000 };
 /// The longest subject: that of OpenID Connect.
-const LONGEST_SUBJECT: usize = 255;
+const MAX_SUBJECT_BYTES: usize = 255;
 /// The longest subject in the name of a holder, which must not be longer than that of a key.
-const SUBJECT_IN_NAME: usize = 80;
+const MAX_SUBJECT_BYTES_IN_NAME: usize = 80;
 
 /// The end of a token's signature, by which it is found without hashing all of it.
 type Fingerprint = [u8; 16];
@@ -42,7 +42,7 @@ struct Issuer {
     entry: IssuerEntry,
     settings: JwtSettings,
     keys: KeySource,
-    allowance: RateLimits,
+    rate_limits: RateLimits,
     /// The name and the last use of each grant.
     last_uses: Vec<(String, Arc<LastUse>)>,
 }
@@ -88,7 +88,7 @@ impl Issuer {
             ..JwtSettings::default()
         };
         let last_uses = entry.grants.iter().map(|grant| last_use(entry.as_key(grant).name)).collect();
-        Ok(Self { settings, keys, allowance: entry.allowance(default), last_uses, entry })
+        Ok(Self { settings, keys, rate_limits: entry.rate_limits(default), last_uses, entry })
     }
 
     /// What the files say about it.
@@ -136,7 +136,7 @@ impl TokenRing {
         self.issuers.iter().flat_map(|issuer| &issuer.last_uses).map(|(name, last_use)| (name.as_str(), last_use))
     }
 
-    /// What to wait for before `token` is judged: the fetch of its issuer's keys, if it names a new one.
+    /// What to wait for before `token` is verified: the fetch of its issuer's keys, if the token names a new key.
     pub(in crate::security) fn pending(&self, token: &str) -> Option<BoxFuture<'static, ()>> {
         if self.is_empty() || self.recall(token, now_s()).is_some() {
             return None;
@@ -181,12 +181,12 @@ impl TokenRing {
     fn remember(&self, token: &str, verified: Verified, now_s: u64) -> Arc<Verified> {
         let verified = Arc::new(verified);
         let mut remembered = self.remembered.write();
-        if remembered.len() >= MAX_REMEMBERED {
-            // Makes room for many, so that this is rare. The order of the table is random.
-            let mut room = MAX_REMEMBERED - MAX_REMEMBERED / 8;
+        if remembered.len() >= MAX_CACHED_TOKENS {
+            // Evicts many tokens at once, so that eviction is rare. The order of the table is random.
+            let mut remaining = MAX_CACHED_TOKENS - MAX_CACHED_TOKENS / 8;
             remembered.retain(|_, known| {
-                let stays = room > 0 && now_s < known.identity.ends_at_s;
-                room -= usize::from(stays);
+                let stays = remaining > 0 && now_s < known.identity.ends_at_s;
+                remaining -= usize::from(stays);
                 stays
             });
             self.usages.lock().retain(|_, usage| Arc::strong_count(usage) > 1);
@@ -217,16 +217,16 @@ impl TokenRing {
             verify_token(token, &keys, &issuer.settings, now_s).map_err(|fault| invalid(&fault.to_string()))?;
         let claim = entry.subject_claim.as_deref().unwrap_or("sub");
         let subject = match <[String; 1]>::try_from(grants::values(&claims, claim)) {
-            Ok([one]) if (1..=LONGEST_SUBJECT).contains(&one.len()) && !one.contains(char::is_control) => one,
+            Ok([one]) if (1..=MAX_SUBJECT_BYTES).contains(&one.len()) && !one.contains(char::is_control) => one,
             Ok(_) | Err(_) => {
-                return Err(invalid(&format!("the token has no subject ({claim}) of 1 to {LONGEST_SUBJECT} bytes")));
+                return Err(invalid(&format!("the token has no subject ({claim}) of 1 to {MAX_SUBJECT_BYTES} bytes")));
             }
         };
         let name: Arc<str> = format!("token {} of {}", shortened(&subject), entry.name).into();
         let identity =
             Arc::new(TokenIdentity { holder: TokenHolder { issuer: entry.url.clone(), subject }, ends_at_s });
         let mut holder =
-            KeyHolder { token: Some(Arc::clone(&identity)), ..KeyHolder::unbound(&name, issuer.allowance) };
+            KeyHolder { token: Some(Arc::clone(&identity)), ..KeyHolder::unbound(&name, issuer.rate_limits) };
         holder.usage = Arc::clone(self.usages.lock().entry(Arc::clone(&name)).or_insert(holder.usage));
         let (grants, rights) = grants::rights(&entry.grants, &claims);
         let in_scope = |(scope, Rights { limits, sources }): (Scope, Rights)| {
@@ -252,9 +252,9 @@ impl TokenRing {
 
 /// A subject for a name. Different subjects stay different.
 fn shortened(subject: &str) -> String {
-    if subject.len() <= SUBJECT_IN_NAME {
+    if subject.len() <= MAX_SUBJECT_BYTES_IN_NAME {
         return subject.to_owned();
     }
-    let beginning = &subject[..subject.floor_char_boundary(SUBJECT_IN_NAME - 32)];
+    let beginning = &subject[..subject.floor_char_boundary(MAX_SUBJECT_BYTES_IN_NAME - 32)];
     format!("{beginning}~{}", &blake3::hash(subject.as_bytes()).to_hex()[..32])
 }
