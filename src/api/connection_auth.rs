@@ -102,7 +102,7 @@ mod tests {
     /// An accepted connection, and its other end.
     async fn connect() -> (Connection, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let limits = ConnectionLimits { most: 10, most_from_one: None };
+        let limits = ConnectionLimits { max_total: 10, max_per_address: None };
         let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls: None };
         let mut listener = Listener::new(listener, settings).expect("it has an address");
         let client = TcpStream::connect(listener.address()).await.expect("the system takes it");

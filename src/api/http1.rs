@@ -172,7 +172,7 @@ mod tests {
     async fn an_old_connection_ends_with_an_answer_that_says_so() {
         let bound = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = bound.local_addr().expect("bound");
-        let limits = ConnectionLimits { most: 1, most_from_one: None };
+        let limits = ConnectionLimits { max_total: 1, max_per_address: None };
         let settings = ListenerSettings { name: "gateway", protocol: Protocol::Http1, limits, tls: None };
         let listener = Listener::new(bound, settings).expect("bound");
         let shutdown = CancellationToken::new();

@@ -63,7 +63,7 @@ pub async fn serve_per_key(
     limits: RequestLimits,
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let keyring = Arc::new(Keyring::of_anybody());
+    let keyring = Arc::new(Keyring::accepting_any_key());
     server::serve_routes(listeners, nobody, keyring, limits, shutdown, |nobody, key, reporter| {
         let open = server::routes(nobody, key.clone(), reporter)?.prepare();
         let of_key = Arc::clone(&per_key);

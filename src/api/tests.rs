@@ -135,7 +135,7 @@ impl Server {
         let keyring = Arc::new(Keyring::new(&[KEY], None).expect("one key"));
         let api = ApiServices { services, cluster: Arc::new(TestAdmin), audit: None };
         let shutdown = CancellationToken::new();
-        let limits = ConnectionLimits { most: 10, most_from_one: None };
+        let limits = ConnectionLimits { max_total: 10, max_per_address: None };
         let settings = ListenerSettings { name: "client", protocol: Protocol::Http2, limits, tls: None };
         let serving = tokio::spawn(serve(
             Listeners {

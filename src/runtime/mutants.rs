@@ -28,7 +28,7 @@ pub enum Mutant {
     /// Only the leader's process remembers which requests took effect.
     DedupeInMemory,
     /// Preconditions are checked when a write is proposed, but not again when it is applied.
-    JudgedAtPropose,
+    ValidatedAtPropose,
     /// A check uses the schema that was used last, even if another is in force.
     StaleSchema,
     /// An installed snapshot lacks the remembered requests.
@@ -117,7 +117,7 @@ impl Mutant {
             "mixed-snapshots" => Self::MixedSnapshots,
             "index-before-data" => Self::IndexBeforeData,
             "dedupe-in-memory" => Self::DedupeInMemory,
-            "judged-at-propose" => Self::JudgedAtPropose,
+            "judged-at-propose" => Self::ValidatedAtPropose,
             "stale-schema" => Self::StaleSchema,
             "snapshot-without-keys" => Self::SnapshotWithoutKeys,
             "remove-early" => Self::RemoveEarly,

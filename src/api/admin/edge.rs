@@ -154,7 +154,7 @@ fn bounds(extensions: &Extensions) -> PointLimits {
     let called = extensions.get::<CallInfo>();
     let of_key = called.and_then(|called| called.points.as_deref()).cloned().unwrap_or_default();
     let key = called.and_then(|called| called.key.clone()).unwrap_or_default();
-    PointLimits { key, types: of_key.types, most: of_key.most }
+    PointLimits { key, types: of_key.types, most: of_key.max_points }
 }
 
 /// Whether a point declares with its stream that it keeps to its scope.

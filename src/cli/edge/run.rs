@@ -266,7 +266,7 @@ impl EdgeSettings {
 
     /// Opens the audit log, if there is one. Its settings mean what they do on a node.
     fn audit_log(&self) -> Result<Option<Arc<AuditLog>>, Failure> {
-        let section = AuditSection::of(AuditOverrides {
+        let section = AuditSection::from_overrides(AuditOverrides {
             file: self.audit_file.clone(),
             endpoint: self.audit_endpoint.clone(),
             ca: self.audit_ca.clone(),

@@ -111,7 +111,7 @@ section! {
 impl AuditSection {
     /// The section with the keys that are set, and defaults for the others. For edges, which have the same keys.
     #[must_use]
-    pub fn of(set: AuditOverrides) -> Self {
+    pub fn from_overrides(set: AuditOverrides) -> Self {
         set.resolve()
     }
 

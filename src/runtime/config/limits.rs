@@ -66,19 +66,19 @@ fn default_evaluations() -> usize {
 impl LimitsSection {
     /// The rate limits of all clients of the node together.
     #[must_use]
-    pub fn of_node(&self) -> RateLimits {
+    pub fn node_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate, self.concurrent_requests)
     }
 
     /// The rate limits of one key, unless the key file sets others.
     #[must_use]
-    pub fn of_key(&self) -> RateLimits {
+    pub fn key_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate_per_key, self.concurrent_requests_per_key)
     }
 
     /// The rate limits of all clients together in each store except the default one.
     #[must_use]
-    pub fn of_store(&self) -> RateLimits {
+    pub fn store_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate_per_store, 0)
     }
 

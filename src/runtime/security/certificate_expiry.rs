@@ -44,7 +44,7 @@ pub struct CertificateExpiry {
 
 /// The reason to refuse `chain` at `now` for others that trust `trusted`. Without `trusted`, only the validity period
 /// is checked.
-pub(super) fn doubt(
+pub(super) fn problem(
     chain: &[CertificateDer<'static>],
     trusted: Option<&[CertificateDer<'static>]>,
     now: UnixTime,
@@ -136,14 +136,14 @@ mod tests {
             params(until, false).signed_by(&own, &issuer).expect("a certificate").der().clone()
         };
         let ends = |chain: &[CertificateDer<'static>]| first_expiry(chain);
-        assert_eq!(ends(&[leaf(at(3)), between.der().clone()]), Some(at(3)));
-        assert_eq!(ends(&[leaf(at(30)), between.der().clone()]), Some(at(20)), "what it hangs on ends before it");
-        assert_eq!(ends(&[root.der().clone(), between.der().clone()]), Some(at(20)));
-        assert_eq!(ends(&[leaf(day)]), Some(day), "one that is over has ended when it did");
+        assert_eq!(expiry(&[leaf(at(3)), between.der().clone()]), Some(at(3)));
+        assert_eq!(expiry(&[leaf(at(30)), between.der().clone()]), Some(at(20)), "what it hangs on ends before it");
+        assert_eq!(expiry(&[root.der().clone(), between.der().clone()]), Some(at(20)));
+        assert_eq!(expiry(&[leaf(day)]), Some(day), "one that is over has ended when it did");
         // 9999-12-31T23:59:59Z means no known expiry (RFC 5280, section 4.1.2.5).
         let never = Duration::from_secs(253_402_300_799);
-        assert_eq!(ends(&[leaf(never)]), Some(never));
-        assert_eq!(ends(&[]), None);
-        assert_eq!(ends(&[CertificateDer::from(b"none".to_vec())]), None);
+        assert_eq!(expiry(&[leaf(never)]), Some(never));
+        assert_eq!(expiry(&[]), None);
+        assert_eq!(expiry(&[CertificateDer::from(b"none".to_vec())]), None);
     }
 }

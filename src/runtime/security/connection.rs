@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn slot(from: SocketAddr) -> ConnectionSlot {
-        let admission = Admission::new("test", ConnectionLimits { most: 1, most_from_one: None });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         admission.admit(from).expect("room")
     }
 

@@ -25,9 +25,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// All connections.
-    pub most: usize,
+    pub max_total: usize,
     /// Connections from one address, or from one IPv6 network with a 64-bit prefix; `None` for no limit.
-    pub most_from_one: Option<usize>,
+    pub max_per_address: Option<usize>,
 }
 
 /// Why the node ended or refused a connection; the label of a metric.
@@ -110,9 +110,9 @@ impl Admission {
     pub(super) fn admit(self: &Arc<Self>, from: SocketAddr) -> Option<ConnectionSlot> {
         let network = network(from.ip());
         let mut table = self.table.lock();
-        if let Some(most) = self.limits.most_from_one
+        if let Some(limit) = self.limits.max_per_address
             && let Some(address) = table.by_address.get(&network)
-            && address.open >= most
+            && address.open >= limit
         {
             let oldest = address.strangers.first().copied();
             if !self.evict(&mut table, oldest) {
@@ -120,7 +120,7 @@ impl Admission {
                 return None;
             }
         }
-        if table.open >= self.limits.most {
+        if table.open >= self.limits.max_total {
             let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
             if !self.evict(&mut table, oldest) {
                 self.refuse(&mut table, CloseReason::Full, from);
@@ -161,7 +161,7 @@ impl Admission {
         if table.may_warn() {
             log_warn!(
                 listener = self.listener,
-                most = self.limits.most,
+                most = self.limits.max_total,
                 "there is no room for more connections; the oldest ones without a valid key are closed to accept new \
                  ones"
             );
@@ -259,9 +259,9 @@ impl ConnectionHandle {
     }
 
     /// Counts one more call of a stranger, until the returned value is dropped. Ends the connection if it has more than
-    /// `most`.
-    pub fn open_call(&self, most: usize) -> UnauthenticatedCall {
-        if self.0.calls.fetch_add(1, Ordering::Relaxed) >= most {
+    /// `max_calls`.
+    pub fn open_call(&self, max_calls: usize) -> UnauthenticatedCall {
+        if self.0.calls.fetch_add(1, Ordering::Relaxed) >= max_calls {
             self.end(CloseReason::Greedy);
         }
         UnauthenticatedCall(Arc::clone(&self.0))
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn strangers_give_way_by_age_and_the_proved_stay() {
-        let admission = Admission::new("test", ConnectionLimits { most: 3, most_from_one: None });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 3, max_per_address: None });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
         let new = admission.admit(from("10.0.0.1")).expect("a stranger gives way");
@@ -352,7 +352,7 @@ mod tests {
 
     #[test]
     fn one_address_has_its_share_only() {
-        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(2) });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(2) });
         let theirs: Vec<ConnectionSlot> =
             ["2001:db8::1", "2001:db8::2:1"].map(|a| admission.admit(from(a)).expect("room")).into();
         let other = admission.admit(from("::ffff:10.0.0.1")).expect("another address");
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn a_stranger_with_too_many_calls_is_ended() {
-        let admission = Admission::new("test", ConnectionLimits { most: 1, most_from_one: None });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         let slot = admission.admit(from("10.0.0.1")).expect("room");
         let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
         drop(calls);
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn of_one_address_the_strangers_give_way_by_age_and_not_the_proved() {
-        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(3) });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(3) });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
         let _fourth = admission.admit(from("10.0.0.1")).expect("in place of the oldest stranger");
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn an_address_of_ipv4_is_itself_however_it_is_written() {
-        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: Some(1) });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(1) });
         let first = admission.admit(from("::ffff:10.0.0.1")).expect("room");
         let other = admission.admit(from("::ffff:10.0.0.2")).expect("another address");
         assert!(!has_ended(&first));
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn where_the_system_has_no_room_the_oldest_stranger_goes() {
-        let admission = Admission::new("test", ConnectionLimits { most: 10, most_from_one: None });
+        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: None });
         admission.make_room();
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();

@@ -64,7 +64,7 @@ pub struct PointQuota {
     /// The resource types that its enforcement points decide about; `None` for all.
     pub types: Option<Arc<[TypeName]>>,
     /// The maximum number registered with the key at the same time; `None` for the limit of the cluster.
-    pub most: Option<NonZeroU32>,
+    pub max_points: Option<NonZeroU32>,
 }
 
 /// The reason to refuse a caller.

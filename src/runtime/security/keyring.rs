@@ -63,7 +63,7 @@ impl HashedKey {
         let mut holder = KeyHolder {
             stores: entry.stores.clone().map(Arc::from),
             sources: entry.sources.clone().map(Arc::from),
-            points: Arc::new(PointQuota { types: entry.types.clone().map(Arc::from), most: entry.points }),
+            points: Arc::new(PointQuota { types: entry.types.clone().map(Arc::from), max_points: entry.points }),
             ..KeyHolder::unbound(&entry.name, rate_limits)
         };
         if let Some(before) = before.filter(|before| before.rate_limits == rate_limits) {
@@ -151,7 +151,7 @@ impl Keyring {
 
     /// Creates a keyring that accepts every key. For a server where a key gives access only to what its client sent.
     #[must_use]
-    pub fn of_anybody() -> Self {
+    pub fn accepting_any_key() -> Self {
         Self {
             fixed: Vec::new(),
             file: None,
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn any_key_opens_where_that_is_said_and_none_does_not() {
-        let keyring = Keyring::of_anybody();
+        let keyring = Keyring::accepting_any_key();
         for (key, expected) in
             [(Some("first"), Ok("any key".into())), (Some(""), Err(Denied::Missing)), (None, Err(Denied::Missing))]
         {

@@ -196,10 +196,10 @@ mod tests {
 
     #[tokio::test]
     async fn who_connects_and_says_nothing_keeps_nobody_out() {
-        let limits = ConnectionLimits { most: 20, most_from_one: None };
+        let limits = ConnectionLimits { max_total: 20, max_per_address: None };
         let mut here = Encrypted::new(limits, false).await;
         let mut silent = Vec::new();
-        for _ in 0..limits.most + 10 {
+        for _ in 0..limits.max_total + 10 {
             silent.push(TcpStream::connect(here.listener.address()).await.expect("the system takes it"));
         }
         let connect = here.connect(false);
@@ -210,7 +210,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_certificate_proves_who_it_is_and_nobody_is_served_without_one() {
-        let mut here = Encrypted::new(ConnectionLimits { most: 20, most_from_one: None }, true).await;
+        let mut here = Encrypted::new(ConnectionLimits { max_total: 20, max_per_address: None }, true).await;
         // In TLS 1.3 the client learns only after its handshake that it was refused.
         let mut stranger = here.connect(false).await;
         let heard = tokio::time::timeout(HANDSHAKE_TIMEOUT, stranger.read_exact(&mut [0])).await;
@@ -231,14 +231,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_handshake_that_is_not_begun_ends() {
-        let here = Encrypted::new(ConnectionLimits { most: 1, most_from_one: None }, false).await;
+        let here = Encrypted::new(ConnectionLimits { max_total: 1, max_per_address: None }, false).await;
         let silent = TcpStream::connect(here.listener.address()).await.expect("the system takes it");
         assert!(borne(silent).await >= HANDSHAKE_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_handshake_whose_place_is_wanted_ends_at_once() {
-        let here = Encrypted::new(ConnectionLimits { most: 1, most_from_one: None }, false).await;
+        let here = Encrypted::new(ConnectionLimits { max_total: 1, max_per_address: None }, false).await;
         let silent = TcpStream::connect(here.listener.address()).await.expect("the system takes it");
         let _newcomer = TcpStream::connect(here.listener.address()).await.expect("the system takes it");
         assert!(borne(silent).await < HANDSHAKE_TIMEOUT);

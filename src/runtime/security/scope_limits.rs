@@ -88,7 +88,7 @@ pub(super) fn limited(holder: &KeyHolder, scope: Scope, limits: ScopeLimits) -> 
     if let (Scope::Edge, Some(types)) = (scope, &types) {
         let is_in_both = |one: &&TypeName| points.types.as_ref().is_none_or(|earlier| earlier.contains(one));
         let types = Some(types.iter().filter(is_in_both).cloned().collect());
-        points = Arc::new(PointQuota { types, most: points.most });
+        points = Arc::new(PointQuota { types, max_points: points.max_points });
     }
     KeyHolder {
         stores: stores.map(Arc::from).or_else(|| holder.stores.clone()),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_io::{Certificate, Pem, TlsFault, TlsFiles};
 use rustls::pki_types::UnixTime;
 
-use super::certificate_expiry::{CertificateExpiry, CertificateProblem, doubt, first_expiry};
+use super::certificate_expiry::{CertificateExpiry, CertificateProblem, first_expiry, problem};
 
 /// The protocol of a connection, negotiated with ALPN (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,14 +97,14 @@ impl Tls {
     /// The reason why others may refuse the certificate in force. Set `among_nodes` if the others trust the same
     /// authorities. Otherwise only the validity period is checked, since this node does not know whom they trust.
     #[must_use]
-    pub fn doubt(&self, among_nodes: bool) -> Option<CertificateProblem> {
+    pub fn problem(&self, among_nodes: bool) -> Option<CertificateProblem> {
         let current = self.certificate.current();
-        doubt(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
+        problem(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
     }
 
     /// The expiry of the certificates in force.
     #[must_use]
-    pub fn ends(&self) -> CertificateExpiry {
+    pub fn expiry(&self) -> CertificateExpiry {
         let current = self.certificate.current();
         let authority = current.authorities.as_deref().and_then(first_end);
         CertificateExpiry { own: first_expiry(&current.chain), authority }
@@ -226,15 +226,19 @@ mod tests {
             (now + hour, now + hour * 48, Some(CertificateProblem::NotYetValid)),
         ] {
             let tls = Tls::load(issue(from, until), Protocol::Http2).expect("good files");
-            assert_eq!(tls.doubt(true), expected);
+            assert_eq!(tls.problem(true), expected);
             let public = TlsFiles { ca: None, ..tls.files().clone() };
             let public = Tls::load(public, Protocol::Http2).expect("good files");
-            assert_eq!(public.doubt(false), expected, "to clients");
+            assert_eq!(public.problem(false), expected, "to clients");
         }
         let stranger = TlsFiles { ca: Some(folder.issue("other").certificate), ..issue(now - hour, now + hour * 48) };
         let stranger = Tls::load(stranger, Protocol::Http2).expect("each file is good");
-        assert!(matches!(stranger.doubt(true), Some(CertificateProblem::Unaccepted(_))), "{:?}", stranger.doubt(true));
-        assert_eq!(stranger.doubt(false), None, "those who speak to it may trust others");
+        assert!(
+            matches!(stranger.problem(true), Some(CertificateProblem::Unaccepted(_))),
+            "{:?}",
+            stranger.problem(true)
+        );
+        assert_eq!(stranger.problem(false), None, "those who speak to it may trust others");
     }
 
     #[test]

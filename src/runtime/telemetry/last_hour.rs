@@ -60,7 +60,7 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// The disk with the data folder, as it was last measured. Only members measure it.
     #[must_use]
-    pub fn of_data_folder() -> Option<Self> {
+    pub fn measure_data_folder() -> Option<Self> {
         let bytes = |part| u64::try_from(METRICS.disk_bytes.get(&PartLabels { part })?.get()).ok();
         Some(Self { free_bytes: bytes("free")?, total_bytes: bytes("total").filter(|total| *total > 0)? })
     }
@@ -140,7 +140,7 @@ impl Reading {
             writes: read(&WRITES),
             processor_time: process::processor_time(),
             memory_bytes: u64::try_from(process::resident_bytes()).unwrap_or(0),
-            disk: DiskSpace::of_data_folder(),
+            disk: DiskSpace::measure_data_folder(),
         }
     }
 

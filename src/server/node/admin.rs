@@ -330,7 +330,7 @@ pub(super) fn own_status(node: &Node) -> ClusterStatus {
         MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::of_this_program().highest),
     };
     status.warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
-    status.warnings.extend(DiskSpace::of_data_folder().and_then(nearly_full));
+    status.warnings.extend(DiskSpace::measure_data_folder().and_then(nearly_full));
     if METRICS.audit.is_failing() {
         status.warnings.push(WarningKind::AuditFails.says("the audit log cannot be written: the node's log says why"));
     }

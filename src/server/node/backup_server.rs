@@ -61,7 +61,7 @@ impl BackupServer {
 
         let bound = bind((Ipv4Addr::LOCALHOST, 0).into(), "questions to the backup").await?;
         let address = bound.local_addr().map_err(|error| ServeError::Start(error.to_string()))?;
-        let connections = ConnectionLimits { most: CONNECTIONS, most_from_one: None };
+        let connections = ConnectionLimits { max_total: CONNECTIONS, max_per_address: None };
         let listeners = Listeners {
             grpc: start_listener(bound, "client", Protocol::Http2, connections, &None)?,
             gateway: None,

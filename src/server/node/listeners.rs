@@ -81,8 +81,8 @@ impl BoundListeners {
         };
         let listeners = 1 + usize::from(self.gateway.is_some()) + usize::from(self.console.is_some());
         let of_clients = ConnectionLimits {
-            most: open_files::connections(self.limits.connections, listeners, open_files::raise()),
-            most_from_one: self.limits.connections_per_address(),
+            max_total: open_files::connections(self.limits.connections, listeners, open_files::raise()),
+            max_per_address: self.limits.connections_per_address(),
         };
         let gateway =
             self.gateway.map(|bound| start_listener(bound, "gateway", Protocol::Http1, of_clients, &secrets.gateway));

@@ -7,7 +7,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::peer_listener;
 
 /// For the operator's machines: a scraper, probes, people.
-pub(super) const METRICS_CONNECTIONS: ConnectionLimits = ConnectionLimits { most: 128, most_from_one: None };
+pub(super) const METRICS_CONNECTIONS: ConnectionLimits = ConnectionLimits { max_total: 128, max_per_address: None };
 /// One file in `RESERVED_PART` is reserved for other uses than connections, and at least `MIN_RESERVED`.
 const RESERVED_PART: u64 = 4;
 const MIN_RESERVED: u64 = 128;

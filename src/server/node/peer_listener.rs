@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
 /// Each other node has one connection for each purpose, a dozen at most.
-pub(super) const CONNECTIONS: ConnectionLimits = ConnectionLimits { most: 1_024, most_from_one: None };
+pub(super) const CONNECTIONS: ConnectionLimits = ConnectionLimits { max_total: 1_024, max_per_address: None };
 /// Limit of simultaneous calls on one connection.
 const STREAMS_PER_CONNECTION: u32 = 4_096;
 /// Size limit for all headers of a call.

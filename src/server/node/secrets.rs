@@ -69,7 +69,7 @@ impl Secrets {
     pub(super) fn load(config: &mut NodeConfig) -> Result<Self, SecretsError> {
         let load = |files, protocol| Tls::load(files, protocol).map(Arc::new);
         let keys = std::mem::take(&mut config.client.keys);
-        let keyring = Keyring::bounded(&keys, config.client.key_file(), config.limits.of_key())?;
+        let keyring = Keyring::bounded(&keys, config.client.key_file(), config.limits.key_rate_limits())?;
         keyring.keep_in(&config.data_dir);
         Ok(Self {
             keyring: Arc::new(keyring),
@@ -104,7 +104,7 @@ impl Secrets {
     fn warn_of_certificates(&self, warnings: &mut CertificateWarnings) {
         // The gateway uses the certificate for clients.
         for (listener, tls, among_nodes) in [("client", &self.grpc, false), ("peer", &self.peer, true)] {
-            let doubt = tls.as_ref().and_then(|tls| Some((tls.doubt(among_nodes)?, tls.files())));
+            let doubt = tls.as_ref().and_then(|tls| Some((tls.problem(among_nodes)?, tls.files())));
             let Some((doubt, files)) = doubt else {
                 warnings.remove(listener);
                 continue;
@@ -124,7 +124,7 @@ impl Secrets {
         }
         for (listener, tls) in [("client", &self.grpc), ("peer", &self.peer)] {
             let Some(tls) = tls else { continue };
-            let ends = tls.ends();
+            let ends = tls.expiry();
             for (kind, end) in [("own", ends.own), ("authority", ends.authority)] {
                 let labels = CertificateLabels { listener, kind };
                 match end {

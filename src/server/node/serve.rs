@@ -71,8 +71,8 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         request_timeout: Duration::from_millis(config.limits.request_timeout_ms),
     };
     let requests = RequestLimits {
-        node: config.limits.of_node(),
-        store: config.limits.of_store(),
+        node: config.limits.node_rate_limits(),
+        store: config.limits.store_rate_limits(),
         watches: config.limits.watches,
     };
     let secrets = Secrets::load(&mut config)?;

@@ -92,7 +92,7 @@ impl TupleService {
                 Precheck::Refused(_) => None,
             };
             let write = |ValidatedWrite { schema_revision, ready }| {
-                let was_verified = Mutant::JudgedAtPropose.is_on();
+                let was_verified = Mutant::ValidatedAtPropose.is_on();
                 let change = quorate_raft::WriteTuples {
                     store: call.store,
                     schema_revision,
@@ -148,7 +148,7 @@ impl TupleService {
         // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
         if request.updates.len() + request.preconditions.len() <= INLINE_UPDATES
             && self.backend.pool.has_time()
-            && !Mutant::JudgedAtPropose.is_on()
+            && !Mutant::ValidatedAtPropose.is_on()
             && let Some(ready) = read_context.sole_cached_schema()
             && let Some(schema_revision) = read_context.validation_revision(ready.revision)
             && !attributes::adds_to_sets(ready.schema(), &request.updates)
@@ -166,7 +166,7 @@ impl TupleService {
                     return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
                 };
                 #[cfg(feature = "mutants")]
-                if Mutant::JudgedAtPropose.is_on()
+                if Mutant::ValidatedAtPropose.is_on()
                     && let Err(refused) =
                         validation::verify_preconditions(read_context.view.as_ref(), &request.preconditions)
                 {

@@ -49,7 +49,7 @@ impl Member {
         leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader").await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("localhost:{}", listener.local_addr().unwrap().port());
-        let limits = ConnectionLimits { most: 10, most_from_one: None };
+        let limits = ConnectionLimits { max_total: 10, max_per_address: None };
         let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls };
         let listener = Listener::new(listener, settings).unwrap();
         let calls = Arc::new(Calls::default());

@@ -82,7 +82,7 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
 
     let listeners = usize::from(gateway.is_some()) + 1;
     let most = open_files::connections(CONNECTIONS, listeners, open_files::raise());
-    let connections = ConnectionLimits { most, most_from_one: None };
+    let connections = ConnectionLimits { max_total: most, max_per_address: None };
     let start = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
         start_listener(bound, name, protocol, connections, &None)
     };
