@@ -138,8 +138,8 @@ pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
     for change in changes {
         let more = (text_bytes(&change), change.encoded_len());
         let last = calls.last_mut().expect("there is one from the start");
-        texts = texts + more.0;
-        bytes = bytes + more.1;
+        texts += more.0;
+        bytes += more.1;
         if last.len() >= MAX_CALL_ROWS || (!last.is_empty() && (texts > MAX_CALL_BYTES || bytes > MAX_MESSAGE_BYTES)) {
             calls.push(vec![change]);
             (texts, bytes) = more;

@@ -48,7 +48,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     };
     let (language, schema) = schema.unzip();
     let mapping = Arc::new(schema.iter().fold(mapping.in_language(language), Mapping::under_schema));
-    let mut problems = schema.as_ref().map(|schema| mapping.judge(schema)).unwrap_or_default();
+    let mut problems = schema.as_ref().map(|schema| mapping.validate(schema)).unwrap_or_default();
     let seen = match location {
         None => None,
         Some(Location::Lines(lines)) => {

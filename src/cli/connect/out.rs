@@ -15,7 +15,7 @@ use quorate_connect::out::{
     ChangeStreamError, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent, OutputTarget,
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
 };
-use quorate_connect::postgres::{Address, judge, schema_name};
+use quorate_connect::postgres::{Address, schema_name, validate_statements};
 use quorate_io::Proxy;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -93,7 +93,8 @@ pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Resul
             validate_relations(&schema, changes)?;
             if let Some(OutputTarget::Postgres(address)) = &to {
                 let (relations, statements): (Vec<String>, Vec<String>) = changes.sql().into_iter().unzip();
-                let refused = judge(address, &statements).await.map_err(|error| Failure::new(error.to_string()))?;
+                let refused =
+                    validate_statements(address, &statements).await.map_err(|error| Failure::new(error.to_string()))?;
                 if let Some((at, why)) = refused {
                     return Err(Failure::usage(format!("{}: {}: {why}", relations[at], statements[at])));
                 }
@@ -150,7 +151,7 @@ fn validate_relations(schema: &Schema, changes: &RelationshipSelection) -> Resul
         };
         let subjects: BTreeSet<(String, String)> =
             written.allowed.iter().map(|allowed| kind(&allowed.subject)).collect();
-        if !changes.tells_apart(&relation.to_string(), &subjects) {
+        if !changes.distinguishes(&relation.to_string(), &subjects) {
             note(format_args!(
                 "note: {relation} has subjects of several kinds; without {{subject_type}} and {{subject_relation}} in \
                  `touch` and `delete`, one is taken for another with the same id"

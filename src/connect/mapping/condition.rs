@@ -74,11 +74,12 @@ impl Condition {
             return Err(quoted.fault(0, format!("the condition names no column; the columns are: {}", listed(columns))));
         }
         // Some comparisons are only possible between values of any type, such as those of numbers with text.
-        let of = |keeps_types, has_lists| Self::compile_with(text, &words, &named, Typing { keeps_types, has_lists });
-        let made = compile_with(true, true)
-            .or_else(|_| compile_with(true, false))
-            .or_else(|_| compile_with(false, true))
-            .or_else(|_| compile_with(false, false));
+        let compile =
+            |keeps_types, has_lists| Self::compile_with(text, &words, &named, Typing { keeps_types, has_lists });
+        let made = compile(true, true)
+            .or_else(|_| compile(true, false))
+            .or_else(|_| compile(false, true))
+            .or_else(|_| compile(false, false));
         made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error.message, &words)))
     }
 

@@ -358,9 +358,9 @@ mod tests {
             owned: [("document".to_owned(), "parent".to_owned())].into(),
             is_whole: false,
         };
-        let mut event = Vec::new();
+        let mut events = Vec::new();
         while let Ok(next) = reader.next().await {
-            event.push(match next {
+            events.push(match next {
                 TargetEvent::Begin => "begin".to_owned(),
                 TargetEvent::There(there) => format!("{} there", there.len()),
                 TargetEvent::Whole(zookie) => format!("whole {zookie}"),
@@ -368,6 +368,6 @@ mod tests {
                 TargetEvent::Reached(zookie) => format!("reached {zookie}"),
             });
         }
-        assert_eq!(event, ["1 there", "0 there", "whole a", "reached b", "changed c", "reached d"]);
+        assert_eq!(events, ["1 there", "0 there", "whole a", "reached b", "changed c", "reached d"]);
     }
 }

@@ -68,11 +68,11 @@ impl ScimConnector {
         let reload_reason = reconcile.then(|| "it was asked for".to_owned());
         let holder = Holder { mapping, tables, claim, server: Arc::clone(&server), queue: Mutex::new(queue) };
         let closed = stop.child_token();
-        let lease = async {
+        let follow = async {
             let _closes = closed.clone().drop_guard();
             follow_with_retries(holder, reload_reason, &*cluster, listener, stop).await
         };
-        tokio::join!(lease, server.serve(port, listener, &closed)).0
+        tokio::join!(follow, server.serve(port, listener, &closed)).0
     }
 }
 
@@ -151,7 +151,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                 _ => true,
             };
             if is_asked || opened.reasons().any(begins_round) {
-                self.position.round = self.position.round + 1;
+                self.position.round += 1;
                 self.lease.findings.incomplete = true;
             }
             self.position.is_deriving = true;

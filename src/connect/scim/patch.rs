@@ -216,9 +216,9 @@ fn changed_list(op: Operation, path: &Path, value: &Value, mut list: Vec<Value>)
             let mut meant: Vec<usize> = (0..list.len()).filter(|at| is_meant(&list[*at])).collect();
             // Entra sets `emails[type eq "work"].value` whether or not there is such an address.
             if meant.is_empty() && op != Operation::Remove {
-                let message = path.filter.iter().flat_map(|filter| filter.equalities());
+                let equalities = path.filter.iter().flat_map(|filter| filter.equalities());
                 meant.push(list.len());
-                list.push(Value::Object(message.map(|(name, value)| (name.to_owned(), value.clone())).collect()));
+                list.push(Value::Object(equalities.map(|(name, value)| (name.to_owned(), value.clone())).collect()));
             }
             for at in meant {
                 let element = list[at].as_object_mut().expect("the elements of all lists are objects");

@@ -135,7 +135,7 @@ mod tests {
                 Issuer::new(params(at(20), true), KeyPair::from_pem(&between_key.serialize_pem()).expect("a key"));
             params(until, false).signed_by(&own, &issuer).expect("a certificate").der().clone()
         };
-        let ends = |chain: &[CertificateDer<'static>]| first_expiry(chain);
+        let expiry = |chain: &[CertificateDer<'static>]| first_expiry(chain);
         assert_eq!(expiry(&[leaf(at(3)), between.der().clone()]), Some(at(3)));
         assert_eq!(expiry(&[leaf(at(30)), between.der().clone()]), Some(at(20)), "what it hangs on ends before it");
         assert_eq!(expiry(&[root.der().clone(), between.der().clone()]), Some(at(20)));

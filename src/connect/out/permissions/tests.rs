@@ -181,17 +181,17 @@ fn compare(state: &PartialReplicaState, table_plans: &TablePlans, tables: &Table
                 let budget = Budget::default();
                 let checked = check(plan, view, &resource, &table_plan.member, &of_subject, &check_context, &budget);
                 let decision = checked.expect("it can be decided").decision;
-                let message = [false, true].map(|conditional| {
+                let actual = [false, true].map(|conditional| {
                     tables.has(of, &table_plan.kind, &object.to_string(), &subject, conditional, now)
                 });
                 let expected = [decision == Decision::Allowed, decision != Decision::Denied];
                 // For subjects that have the permission only through everyone, conditions are part of the answer for
                 // everyone.
-                let fits = message == expected
-                    || matches!(table_plan.kind, TableKind::Each { .. }) && message[0] == expected[0];
+                let fits =
+                    actual == expected || matches!(table_plan.kind, TableKind::Each { .. }) && actual[0] == expected[0];
                 assert!(
                     fits,
-                    "seed {seed}: {resource}#{} {subject} in {later} ms: {message:?}, not {expected:?}",
+                    "seed {seed}: {resource}#{} {subject} in {later} ms: {actual:?}, not {expected:?}",
                     table_plan.member
                 );
             }
