@@ -12,7 +12,7 @@ use crate::decide::{Cause, DecisionError};
 pub(super) struct Refusal {
     pub(super) code: StatusCode,
     pub(super) message: String,
-    retry_after: Option<Duration>,
+    pub(super) retry_after: Option<Duration>,
 }
 
 impl Refusal {

@@ -158,7 +158,7 @@ mod tests {
             let value = option.header.as_ref().map_or("", |header| header.value.as_str());
             option.append_action == wire::OVERWRITE && !value.is_empty()
         });
-        assert!(ok.headers.len() == crate::gate::GRANTED.len() && all, "{ok:?}");
+        assert!(ok.headers.len() == crate::response::GRANTED.len() && all, "{ok:?}");
         for code in [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE] {
             let refused = answer(Err(DeniedResponse { code, text: "no" }));
             assert!(refused.status.is_some_and(|status| status.code != 0));
