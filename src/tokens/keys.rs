@@ -118,7 +118,7 @@ fn keys_from_jwks(text: &[u8]) -> Result<Vec<Key>, KeysError> {
     let wrong = |error: &dyn fmt::Display| KeysError::Form(format!("this is not a JSON Web Key Set: {error}"));
     let set: Value = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
     let keys = set.get("keys").and_then(Value::as_array).ok_or_else(|| wrong(&"it has no list `keys`"))?;
-    Ok(keys.iter().filter(|key| verifies(key)).filter_map(of_jwk).collect())
+    Ok(keys.iter().filter(|key| verifies(key)).filter_map(key_from_jwk).collect())
 }
 
 /// Whether a key of a set is for signatures. Both members that can say so count (RFC 7517, section 4.3).

@@ -44,7 +44,8 @@ fn higher(soft: u64, maximum: Option<u64>) -> Vec<u64> {
 /// The connections that each of the client `listeners` may have, if `wanted` are configured and `files` may be open.
 pub(super) fn connections(wanted: usize, listeners: usize, files: u64) -> usize {
     let reserved = (files / RESERVED_PART).max(MIN_RESERVED);
-    let others = peer_listener::CONNECTIONS.most.min(max_share(files)) + METRICS_CONNECTIONS.most.min(max_share(files));
+    let others = peer_listener::CONNECTIONS.max_total.min(max_share(files))
+        + METRICS_CONNECTIONS.max_total.min(max_share(files));
     let left = files.saturating_sub(reserved).saturating_sub(others as u64);
     let each = usize::try_from(left).unwrap_or(usize::MAX) / listeners.max(1);
     let fits = wanted.min(each.max(MIN_CONNECTIONS));
