@@ -45,8 +45,8 @@ pub trait ChangeSource: Send + Sync {
     /// that thousands of watchers at the end need no thread of their own for changes that do not concern them.
     fn remembered(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Option<Changes>, Error>;
 
-    /// Returns the transactions of `store` after `after`: at most `max_records`, and fewer if they are large. Reads a disk:
-    /// not for network threads.
+    /// Returns the transactions of `store` after `after`: at most `max_records`, and fewer if they are large. Reads a
+    /// disk: not for network threads.
     ///
     /// `RevisionExpired` where the changelog does not go back that far.
     fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error>;

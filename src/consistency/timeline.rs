@@ -6,7 +6,8 @@ use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
 use quorate_raft::{last_noted, timed_since};
 use quorate_storage::store::{ExpiredChanges, StateStore, StoreError};
 
-/// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later one.
+/// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later
+/// one.
 pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Result<Revision, Error> {
     let too_early = |why: &str, earliest: TimestampMs, advice: &str| {
         let asked = time.to_rfc3339();

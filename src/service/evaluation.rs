@@ -101,7 +101,7 @@ impl EvaluationContext {
         Ok(outcome.decision)
     }
 
-    /// Answers the items, with explanations if there is `limits` for them.
+    /// Answers the items, with explanations if there are `limits` for them.
     pub(crate) fn answers(
         &self,
         items: &[CheckItem],

@@ -179,8 +179,8 @@ impl EvaluationPool {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        // With a single thread, no caller can leave meanwhile. Also, its time may be simulated, which the cancel token's
-        // clock does not know.
+        // With a single thread, no caller can leave meanwhile. Also, its time may be simulated, which the cancel
+        // token's clock does not know.
         let Some(queue) = &self.queue else { return work(&CancelToken::default()) };
         let counted = EvaluationCount::new();
         let waiting = CallerGuard(CancelToken::until(deadline));

@@ -6,7 +6,8 @@
 //! node answers quickly, and refuses the rest quickly.
 //!
 //! Refusing a request costs a good part of answering it, once it was read and decoded. So no more are admitted while
-//! the queue stands and the last work to leave it had waited for more than half of the allowed time: see [`AdmissionControl`].
+//! the queue stands and the last work to leave it had waited for more than half of the allowed time: see
+//! [`AdmissionControl`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};

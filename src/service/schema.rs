@@ -100,8 +100,8 @@ impl SchemaService {
             }
             let keyed = keyed(key, RepeatableWrite::Schema { text: &text });
             for attempt in 0..ATTEMPTS {
-                // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply, the
-                // log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
+                // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply,
+                // the log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
                 let clock = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
                 let validated = self.validate_change(call, &new, clock).await?;
                 let mut guards = Vec::new();

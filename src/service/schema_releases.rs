@@ -61,7 +61,8 @@ impl ReleaseService {
                 let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
                 return Err(Error::new(ErrorCode::InvalidArgument, message));
             }
-            // Below that level the key is not remembered, but the id of a schema that is kept already is the same anyway.
+            // Below that level the key is not remembered, but the id of a schema that is kept already is the same
+            // anyway.
             let request =
                 keyed(key, RepeatableWrite::Candidate { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
             let validate = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {

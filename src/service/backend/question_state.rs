@@ -1,5 +1,5 @@
-//! The read context of a question about permissions. Later suspensions count in it, and so do the relationships that the
-//! client sends with the question, for this question alone.
+//! The read context of a question about permissions. Later suspensions count in it, and so do the relationships that
+//! the client sends with the question, for this question alone.
 
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ impl Backend {
     }
 
     /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
-    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its own
-    /// state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
+    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its
+    /// own state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
     pub(crate) async fn with_later_suspensions(
         &self,
         call: Call,

@@ -1,5 +1,5 @@
-//! The read context of an answer: the store, the state at one revision, the time, and the schema. Each is determined once, and
-//! only here; use cases then work with the [`ReadContext`].
+//! The read context of an answer: the store, the state at one revision, the time, and the schema. Each is determined
+//! once, and only here; use cases then work with the [`ReadContext`].
 //!
 //! A view is checked against the floors that this node had applied when the view was ready, not when the request began
 //! to wait. So an answer at an index meets every floor that was set up to this index.
@@ -112,7 +112,8 @@ impl ReadContext {
         self.chosen(|rollout| rollout.judges(resource, subject))
     }
 
-    /// The version that evaluates a list for one object: what a subject may do, or who may do something with a resource.
+    /// The version that evaluates a list for one object: what a subject may do, or who may do something with a
+    /// resource.
     pub(crate) fn version_of_list(&self, asked_for: &ObjectRef) -> SchemaChoice {
         self.chosen(|rollout| rollout.has(asked_for))
     }
@@ -179,8 +180,8 @@ impl Backend {
         self.read_context(call, self.requirement(call, consistency).await?).await
     }
 
-    /// A read context as fresh as the client asks for, and as the floors of the objects that the answer is about demand, unless
-    /// the call is declared to be about the past.
+    /// A read context as fresh as the client asks for, and as the floors of the objects that the answer is about
+    /// demand, unless the call is declared to be about the past.
     pub(crate) async fn read_context_about(
         &self,
         call: Call,

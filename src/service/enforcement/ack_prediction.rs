@@ -1,6 +1,6 @@
 //! Foresees that a write will wait for a point. The node learns that only some time after it has sent the change, and a
-//! second message to each point costs as much as the first one. So after writes that were awaited, the point is asked to
-//! confirm the next changes together with them.
+//! second message to each point costs as much as the first one. So after writes that were awaited, the point is asked
+//! to confirm the next changes together with them.
 
 use quorate_core::model::Revision;
 

@@ -106,8 +106,8 @@ impl EnforcementService {
                         sender.reserve().await?.send(following);
                         follower.run(&sender, read_context, schema, continues).await
                     };
-                    // Each part has a waker of its own: a message of the point does not poll what waits for changes, nor the
-                    // other way round.
+                    // Each part has a waker of its own: a message of the point does not poll what waits for changes,
+                    // nor the other way round.
                     let mut parts = FuturesUnordered::<BoxFuture<'_, Result<(), StreamError>>>::new();
                     parts.push(end.cancelled().map(|()| Err(Some(stopping()))).boxed());
                     parts.push(sender.over().map(Err).boxed());
@@ -326,8 +326,8 @@ impl PointFeed {
         !self.knows_suspensions && self.views.suspensions().has_any_from(self.call.store, self.at)
     }
 
-    /// The floors to send, if the point lacks them: the substitute for suspensions, or else those of the store, which may
-    /// be `new`.
+    /// The floors to send, if the point lacks them: the substitute for suspensions, or else those of the store, which
+    /// may be `new`.
     fn floors_to_send(&mut self, new: Option<Arc<Floors>>) -> Option<Arc<Floors>> {
         if !self.needs_substitute() {
             return self.substituted.take().map(|_| self.views.floors(self.call.store)).or(new);

@@ -42,8 +42,8 @@ impl ActiveSchemas {
     }
 }
 
-/// What `questions` need at the state of `read_context`. With `strict`, all of them must be valid there. Otherwise an invalid
-/// one needs nothing: a later schema may lack what an earlier one had.
+/// What `questions` need at the state of `read_context`. With `strict`, all of them must be valid there. Otherwise an
+/// invalid one needs nothing: a later schema may lack what an earlier one had.
 pub(super) fn needed(read_context: &ReadContext, questions: &[Question], strict: bool) -> Result<RelationScope, Error> {
     let active = read_context.active_schema()?;
     let mut schemas = vec![Arc::clone(&active)];

@@ -288,7 +288,8 @@ impl<'a> UndoPlanner<'a> {
         Ok(Some((tuple, result)))
     }
 
-    /// Whether `key` is the value of an attribute that has got another one after the write at `at`, and outside its operation.
+    /// Whether `key` is the value of an attribute that has got another one after the write at `at`, and outside its
+    /// operation.
     fn has_later_value(&self, key: &TupleKey, at: Revision) -> Result<bool, Error> {
         if !attributes::is_single(self.active.schema(), key) {
             return Ok(false);

@@ -75,8 +75,8 @@ impl LookupService {
         Ok(batches)
     }
 
-    /// Finds the first results, if that needs next to no time, no disk, and little stack. Most lookups have few, and are
-    /// complete then. All other cases, errors included, are left to the pool.
+    /// Finds the first results, if that needs next to no time, no disk, and little stack. Most lookups have few, and
+    /// are complete then. All other cases, errors included, are left to the pool.
     fn begin_inline<T, L, N>(
         &self,
         call: Call,

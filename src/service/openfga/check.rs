@@ -15,6 +15,9 @@ use crate::check::decision_log;
 use crate::evaluation::EvaluationContext;
 use crate::{Call, Consistency, Explain, ItemAnswer};
 
+/// The answers to many questions, in their order.
+pub type CheckResults = Vec<Result<bool, OpenfgaError>>;
+
 /// A question, and its position in the request.
 type IndexedCheck = (usize, CheckItem);
 
@@ -48,7 +51,7 @@ impl OpenfgaService {
         model: Option<ModelUlid>,
         consistency: Consistency,
         asked: Vec<CheckQuery>,
-    ) -> BoxFuture<'_, Result<ModelAnswer<Vec<Result<bool, OpenfgaError>>>, OpenfgaError>> {
+    ) -> BoxFuture<'_, Result<ModelAnswer<CheckResults>, OpenfgaError>> {
         Box::pin(async move {
             let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
             let scope = AnswerTypes::Types(types.into_iter().collect());

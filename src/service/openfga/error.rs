@@ -120,7 +120,7 @@ pub(super) fn shown(TupleKey { resource, relation, subject }: &TupleKey) -> Stri
 }
 
 /// Replaces the core's word "caveat" by "condition" in a message. It stands before any name that a client chose.
-pub(super) fn of_conditions(message: &str) -> String {
+pub(super) fn with_condition_wording(message: &str) -> String {
     message.replacen("caveat ", "condition ", 1)
 }
 
@@ -132,7 +132,7 @@ impl From<Error> for OpenfgaError {
         } else if is(&[ErrorCode::DepthExceeded]) {
             Self::TooComplex(error.message)
         } else if is(&[ErrorCode::CaveatEvaluation, ErrorCode::CaveatParameterType]) {
-            Self::Validation(format!("{NOT_EVALUATED}: {}", of_conditions(&error.message)))
+            Self::Validation(format!("{NOT_EVALUATED}: {}", with_condition_wording(&error.message)))
         } else if is(&[ErrorCode::InvalidCursor]) {
             Self::InvalidCursor
         } else {

@@ -20,6 +20,9 @@ use crate::stream_sender::StreamSender;
 /// Limit of users in one list, which is one message.
 const USERS: usize = 100_000;
 
+/// The ids of a list of objects, in batches.
+pub type ObjectStream = mpsc::Receiver<Result<Vec<ObjectId>, Error>>;
+
 impl OpenfgaService {
     /// The objects on which a user has a relation, in batches as they are found. The channel ends after the last one,
     /// or after an error. Dropping it ends the search.
@@ -28,7 +31,7 @@ impl OpenfgaService {
         call: Call,
         options: QueryOptions,
         question: ResourceQuestion,
-    ) -> BoxFuture<'_, Result<ModelAnswer<mpsc::Receiver<Result<Vec<ObjectId>, Error>>>, OpenfgaError>> {
+    ) -> BoxFuture<'_, Result<ModelAnswer<ObjectStream>, OpenfgaError>> {
         Box::pin(async move {
             let model_context = self.list_context(call, &options, &question.resource_type).await?;
             let model_context =

@@ -1,9 +1,9 @@
 //! The use cases of OpenFGA's clients, for stores in its language. Models are never removed. A request names one or is
 //! evaluated under the latest, and stored relationships count as far as that model accepts them.
 //!
-//! `model_context` determines the read context of an answer, and `validation` checks names and relationships against a model; the other
-//! files are the use cases. The caller has split the texts of the protocol into names. The log index orders everything:
-//! models and changes have the index of the entry that wrote them.
+//! `model_context` determines the read context of an answer, and `validation` checks names and relationships against a
+//! model; the other files are the use cases. The caller has split the texts of the protocol into names. The log index
+//! orders everything: models and changes have the index of the entry that wrote them.
 //!
 //! # Which state answers
 //!
@@ -29,8 +29,10 @@ mod write;
 use std::sync::Arc;
 
 pub use changes::{Change, ReadChanges};
+pub use check::CheckResults;
 pub use error::OpenfgaError;
 pub use expand::{Tree, TreeBody};
+pub use lists::ObjectStream;
 use quorate_consistency::Zookie;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{ModelUlid, Tuple, TupleKey};

@@ -46,7 +46,8 @@ impl OpenfgaService {
                 .await?;
             let views = self.backend.views()?;
             let level = views.level();
-            // Below that level the key is not remembered, and repeating the write adds another model with the same content.
+            // Below that level the key is not remembered, and repeating the write adds another model with the same
+            // content.
             let request =
                 keyed(key, RepeatableWrite::Schema { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
             // A client that sent a message has not seen its JSON, so a position in that would mislead.

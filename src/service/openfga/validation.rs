@@ -5,7 +5,7 @@ use quorate_core::model::{ObjectRef, RelationName, SubjectRef, Tuple, TupleKey, 
 use quorate_core::schema::{AllowedSubject, Member, Schema, TypeRestriction};
 
 use super::OpenfgaError;
-use super::error::of_conditions;
+use super::error::with_condition_wording;
 
 /// Whether the model has the type.
 pub(super) fn object_type(schema: &Schema, name: &TypeName) -> Result<(), OpenfgaError> {
@@ -104,5 +104,5 @@ fn condition(schema: &Schema, tuple: &Tuple, allowed: &[&TypeRestriction]) -> Re
         Some(_) => {}
     }
     // The rest is the context, and an expiration, which the language does not have.
-    schema.check_tuple(tuple).map_err(|error| of_conditions(&error.message))
+    schema.check_tuple(tuple).map_err(|error| with_condition_wording(&error.message))
 }

@@ -1,7 +1,7 @@
 //! Writes: validated by a model here, and by the stored relationships where the log is applied.
 //!
-//! A named model never changes, so a write that it accepts stays valid. If the latest model is used, apply refuses the write
-//! when a later one came in between; then the write is validated again.
+//! A named model never changes, so a write that it accepts stays valid. If the latest model is used, apply refuses the
+//! write when a later one came in between; then the write is validated again.
 
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
@@ -45,8 +45,8 @@ pub struct Write {
 }
 
 impl OpenfgaService {
-    /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that validated
-    /// them, unless the write took effect before.
+    /// Changes relationships. The zookie names the state that has all of the changes. Also returns the model that
+    /// validated them, unless the write took effect before.
     pub fn write(
         &self,
         call: Call,
@@ -108,8 +108,8 @@ impl OpenfgaService {
         })
     }
 
-    /// The model that validates, and the revision of the latest one if the result depends on that. Faults are reported in
-    /// OpenFGA's order.
+    /// The model that validates, and the revision of the latest one if the result depends on that. Faults are reported
+    /// in OpenFGA's order.
     async fn validate(
         &self,
         call: Call,

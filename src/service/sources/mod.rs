@@ -1,7 +1,8 @@
 //! Sources of relationships, for connectors and their operators.
 //!
 //! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `reconcile` (rows that were not sent
-//! again), `retry` (rows that wait or failed), `wait` (checks that must see a commit), `rows` and this file (what is stored).
+//! again), `retry` (rows that wait or failed), `wait` (checks that must see a commit), `rows` and this file (what is
+//! stored).
 
 mod ingest;
 mod lease;

@@ -322,8 +322,7 @@ impl SourceService {
         let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
         let state = state.clone();
         let look = move || {
-            let from = (looked.relation, looked.after.take());
-            let next = visit_relations(&*view, &state, from, &mut |row, is_stray| {
+            let next = visit_relations(&*view, &state, looked.relation, looked.after.take(), &mut |row, is_stray| {
                 looked.all += 1;
                 looked.strays += u64::from(is_stray);
                 if is_stray && looked.examples.len() < EXAMPLES {
@@ -345,7 +344,7 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let state = state.clone();
         let find = move || {
-            let from = match next {
+            let (from, after) = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
                     let place = (views.key_values(), call.store, state.number);
                     let after = after.as_ref().map(RowName::as_str);
@@ -362,7 +361,7 @@ impl SourceService {
                 SweepPosition::Stray(relation, after) => (relation, after),
             };
             let mut strays = Vec::new();
-            let next = visit_relations(&*view, &state, from, &mut |row, is_stray| {
+            let next = visit_relations(&*view, &state, from, after, &mut |row, is_stray| {
                 strays.extend(is_stray.then(|| row.clone()));
                 strays.len() >= ROWS
             })?;
@@ -393,7 +392,8 @@ fn filter(TypeRelation { object_type, relation }: &TypeRelation) -> TupleFilter 
 fn visit_relations(
     view: &dyn ReadView,
     state: &SourceState,
-    (from, after): (usize, Option<TupleKey>),
+    from: usize,
+    after: Option<TupleKey>,
     visit: &mut dyn FnMut(&TupleKey, bool) -> bool,
 ) -> Result<Option<(usize, TupleKey)>, Error> {
     let mut left = MAX_ROWS_READ;

@@ -71,7 +71,8 @@ impl SourceService {
         })
     }
 
-    /// Applies rows that waited for a schema, if the schema is another one than `validated_under`, which validated them last.
+    /// Applies rows that waited for a schema, if the schema is another one than `validated_under`, which validated them
+    /// last.
     pub(super) async fn accept_rows(
         &self,
         call: Call,

@@ -2,8 +2,8 @@
 //! applied, everybody would wait for that. So its matches are searched for here, before a change is proposed. Those
 //! that are found quickly are left to apply, which finds them as quickly.
 //!
-//! Apply checks only a limited number of later writes, so a finished scan is moved to the newest revision before which no
-//! write matched its filters.
+//! Apply checks only a limited number of later writes, so a finished scan is moved to the newest revision before which
+//! no write matched its filters.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

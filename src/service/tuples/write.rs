@@ -1,7 +1,8 @@
 //! Writes: validated against a schema here, against the data where the log is applied.
 //!
-//! A write is proposed with the revision of the schema that validated it. If apply finds another one in force, the write
-//! is validated and proposed again. So apply never compiles a schema, and no write gets in that its schema forbids.
+//! A write is proposed with the revision of the schema that validated it. If apply finds another one in force, the
+//! write is validated and proposed again. So apply never compiles a schema, and no write gets in that its schema
+//! forbids.
 
 use std::sync::Arc;
 
@@ -75,7 +76,8 @@ impl TupleService {
     pub(super) async fn propose_write(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
         let WriteTuples { updates, preconditions, metadata_json, key } = &request;
         let keyed = keyed(key.clone(), RepeatableWrite::Tuples { updates, preconditions, metadata_json });
-        // Clients of OpenFGA read when a relationship was written. A repeated write has another time, but the same digest.
+        // Clients of OpenFGA read when a relationship was written. A repeated write has another time, but the same
+        // digest.
         let metadata_json = if call.language == Language::Openfga && metadata_json.is_empty() {
             metadata_of(self.backend.views()?.now())
         } else {

@@ -44,7 +44,8 @@ fn add(sandbox: &mut Sandbox<'_>, tuples: &[LocatedTuple]) -> Result<(), Validat
 
 /// The problem with a tuple that the model does not allow.
 pub(super) fn refusal(LocatedTuple { tuple, line, file }: &LocatedTuple, error: &Error) -> ValidationProblem {
-    let problem = ValidationProblem::at_line(*line, format!("tuple {}: {}", tuple.key, of_conditions(&error.message)));
+    let problem =
+        ValidationProblem::at_line(*line, format!("tuple {}: {}", tuple.key, with_condition_wording(&error.message)));
     ValidationProblem { file: file.as_deref().map(Into::into), ..problem }
 }
 
@@ -78,7 +79,7 @@ fn assert_all(
                 Ok(Decision::Allowed) => "found true".to_owned(),
                 Ok(Decision::Denied) => "found false".to_owned(),
                 Ok(Decision::Conditional { missing }) => wanting(&missing),
-                Err(error) => of_conditions(&error.message),
+                Err(error) => with_condition_wording(&error.message),
             };
             let with = if context.is_empty() { String::new() } else { format!(" with {context}") };
             let message = format!("{}{object}#{relation}@{user}{with}: expected {allowed}, {found}", heading(test));
@@ -89,7 +90,7 @@ fn assert_all(
 }
 
 /// Replaces the other language's word for a condition. It stands before any name in these messages.
-fn of_conditions(message: &str) -> String {
+fn with_condition_wording(message: &str) -> String {
     message.replacen("caveat ", "condition ", 1)
 }
 
@@ -130,7 +131,7 @@ fn compare(sandbox: &Sandbox<'_>, test: &Test, list: &LookupTest) -> Option<Vali
     let complain =
         |what: String| Some(ValidationProblem::at_line(*line, format!("{}{question}: {what}", heading(test))));
     match found {
-        Err(error) => complain(of_conditions(&error.message)),
+        Err(error) => complain(with_condition_wording(&error.message)),
         Ok(Err(missing)) => complain(wanting(&missing)),
         Ok(Ok(found)) => {
             let expected: BTreeSet<&str> = expected.iter().map(String::as_str).collect();

@@ -168,7 +168,8 @@ fn is_rule(text: &str) -> bool {
 /// Parses a relationship that fills a cell or a line. In a text with separators, only names of SpiceDB are allowed:
 /// OpenFGA's ids may contain any separator, so the rest of a row would be taken for a part of the id.
 fn whole(text: &str) -> Option<Tuple> {
-    let (text, is_divided) = (text.trim(), text.trim().bytes().any(|byte| DIVIDERS.contains(&byte)));
+    let text = text.trim();
+    let is_divided = text.bytes().any(|byte| DIVIDERS.contains(&byte));
     let names = if is_divided { NamingRules::Spicedb } else { NamingRules::Any };
     names.tuple(text).ok()
 }
