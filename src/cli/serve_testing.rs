@@ -98,7 +98,7 @@ fn load(paths: &[PathBuf]) -> Result<Vec<StoreData>, Failure> {
     for path in paths {
         let text = text_file::read(path, FILE_BYTES).map_err(|error| {
             let error = error.advise_if_too_long(TOO_LONG);
-            refuse(ValidationProblem::unreadable(error, path, ValidationProblem::whole).of(path.clone()))
+            refuse(ValidationProblem::unreadable(error, path, ValidationProblem::whole).with_file(path.clone()))
         })?;
         files.push((path.clone(), text));
     }

@@ -70,7 +70,7 @@ impl PlaygroundService {
         Box::pin(async move {
             self.with_turn(call, files, |_, path, text, _| {
                 text.and_then(|text| quorate_validation::sections(path, &text))
-                    .map_err(|problem| problem.of(path.to_owned()))
+                    .map_err(|problem| problem.with_file(path.to_owned()))
             })
             .await
         })

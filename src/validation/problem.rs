@@ -42,7 +42,7 @@ impl ValidationProblem {
         match error {
             TextFileError::Fault(fault) => {
                 let line = usize::try_from(fault.line).unwrap_or(usize::MAX);
-                Self::at_line(line, format!("column {}: {}", fault.column, fault.odd)).of(path.to_owned())
+                Self::at_line(line, format!("column {}: {}", fault.column, fault.odd)).with_file(path.to_owned())
             }
             TextFileError::TooLong(_) | TextFileError::Other(_) => otherwise(error.to_string()),
         }
@@ -50,14 +50,14 @@ impl ValidationProblem {
 
     /// Sets the file of the problem.
     #[must_use]
-    pub fn of(self, file: PathBuf) -> Self {
+    pub fn with_file(self, file: PathBuf) -> Self {
         Self { file: Some(file), ..self }
     }
 
     /// Sets the file of the problem, unless it has one.
     #[must_use]
     pub(crate) fn in_file(self, path: &Path) -> Self {
-        if self.file.is_none() { self.of(path.to_owned()) } else { self }
+        if self.file.is_none() { self.with_file(path.to_owned()) } else { self }
     }
 
     /// The line and the message, for a context in which the file is known.
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_problem_in_another_file_says_which_file_names_it() {
-        let problem = ValidationProblem::at_line(2, "missing\nrelation").of("tuples.csv".into());
+        let problem = ValidationProblem::at_line(2, "missing\nrelation").with_file("tuples.csv".into());
         assert_eq!(problem.at(Path::new("store.fga.yaml")), "tuples.csv:2: missing relation (named by store.fga.yaml)");
         assert_eq!(problem.at(Path::new("tuples.csv")), "tuples.csv:2: missing relation");
     }

@@ -63,9 +63,9 @@ impl SchemaSource {
     pub(crate) fn from_file(files: &dyn Files, path: &Path, text: &str) -> Result<Self, ValidationProblem> {
         let joined = with_imports(files, path, text.to_owned()).map_err(|error| match error {
             SchemaFileError::Import(ImportError { file, error }) => {
-                ValidationProblem::in_text("schema", error.start, &error.message).of(path.with_file_name(file))
+                ValidationProblem::in_text("schema", error.start, &error.message).with_file(path.with_file_name(file))
             }
-            SchemaFileError::Unusable(why) => ValidationProblem::whole(why).of(path.to_owned()),
+            SchemaFileError::Unusable(why) => ValidationProblem::whole(why).with_file(path.to_owned()),
         })?;
         Ok(Self { joined, file: Some(path.to_owned()), first_line: 1 })
     }

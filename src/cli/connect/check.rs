@@ -139,5 +139,5 @@ fn validate_tuples(tuples: Vec<Tuple>, schema: Option<&Schema>) -> Result<Vec<St
             .map_or(Ok(()), |schema| schema.check_tuple(tuple))
             .map_err(|error| format!("{}: {}", tuple.key, error.message))?;
     }
-    Ok(tuples.iter().map(|tuple| RelationshipText::of(relationship_to_wire(tuple)).to_string()).collect())
+    Ok(tuples.iter().map(|tuple| RelationshipText::from_wire(relationship_to_wire(tuple)).to_string()).collect())
 }

@@ -186,7 +186,7 @@ pub(in crate::cli::connect) struct RunArgs {
 }
 
 async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exit, Failure> {
-    let show = |relationship| RelationshipText::of(relationship).into_json();
+    let show = |relationship| RelationshipText::from_wire(relationship).into_json();
     let job = OutputConnector { outline: args.target.outline()?, to: args.target.required()?, show, once: args.once };
     let store = OutputClient::open(connection)?;
     let metrics = Arc::new(Metrics::default());

@@ -58,7 +58,7 @@ pub(super) async fn run(cluster: &Connection, json: bool, args: RowsArgs) -> Res
 }
 
 fn relationships(row: &SourceRow) -> Vec<String> {
-    row.relationships.iter().map(|given| RelationshipText::of(given.clone()).to_string()).collect()
+    row.relationships.iter().map(|given| RelationshipText::from_wire(given.clone()).to_string()).collect()
 }
 
 fn state(row: &SourceRow) -> &'static str {

@@ -132,7 +132,9 @@ impl Destination {
         let first = page.and_then(|page| page.relationships.into_iter().next());
         Ok((
             types,
-            first.map(|relationship| crate::cli::relationship_syntax::RelationshipText::of(relationship).to_string()),
+            first.map(|relationship| {
+                crate::cli::relationship_syntax::RelationshipText::from_wire(relationship).to_string()
+            }),
         ))
     }
 

@@ -53,7 +53,12 @@ impl Grant {
     fn steps(&self) -> Vec<[String; 4]> {
         let step = |logged: &LoggedRelationship| {
             let [time, key, reason] = to_cells(logged.time, logged.write.as_ref());
-            [RelationshipText::of(logged.relationship.clone().unwrap_or_default()).to_string(), time, key, reason]
+            [
+                RelationshipText::from_wire(logged.relationship.clone().unwrap_or_default()).to_string(),
+                time,
+                key,
+                reason,
+            ]
         };
         let notes = self.notes.iter().map(|note| [note.clone(), String::new(), String::new(), String::new()]);
         let steps: Vec<[String; 4]> = self.through.iter().map(step).chain(notes).collect();

@@ -103,7 +103,7 @@ async fn matching(cluster: &Connection, filter: &RelationshipFilter) -> Result<(
     {
         count += 1;
         if examples.len() < SHOWN {
-            examples.push(RelationshipText::of(item.relationship.unwrap_or_default()).to_string());
+            examples.push(RelationshipText::from_wire(item.relationship.unwrap_or_default()).to_string());
         }
         if count.is_multiple_of(1_000) {
             bar.set_message(format!("{count} relationships found"));

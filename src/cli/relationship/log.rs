@@ -80,7 +80,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: LogArgs) -> Result<Ex
             rows.add_row([
                 time,
                 key,
-                RelationshipText::of(relationship.unwrap_or_default()).to_string(),
+                RelationshipText::from_wire(relationship.unwrap_or_default()).to_string(),
                 reason,
                 zookie,
             ]);
@@ -117,7 +117,7 @@ pub(in crate::cli) async fn read_log(
 
 /// Converts a relationship and its write to JSON.
 pub(in crate::cli) fn logged_to_json(logged: LoggedRelationship) -> Value {
-    let mut object = RelationshipText::of(logged.relationship.unwrap_or_default()).into_json();
+    let mut object = RelationshipText::from_wire(logged.relationship.unwrap_or_default()).into_json();
     object["index"] = json!(logged.index);
     object["zookie"] = json!(logged.zookie);
     object["time"] = json!(logged.time.map(|time| time.to_string()));

@@ -58,7 +58,7 @@ impl Matches {
             while let Some(item) = stream.message().await.map_err(CallError::in_stream)? {
                 let found = item.relationship.unwrap_or_default();
                 let relation = (found.resource.clone().unwrap_or_default().object_type, found.relation.clone());
-                let text = || RelationshipText::of(found).to_string();
+                let text = || RelationshipText::from_wire(found).to_string();
                 if let Some(source) = owners.get(&relation) {
                     matches.owned_count += 1;
                     matches.owned.extend((matches.owned.len() < NAMED).then(|| (text(), source.clone())));

@@ -112,7 +112,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReadArgs) -> Result<E
         let Some((at, relationships)) = page? else { break };
         zookie = zookie.or(at);
         for relationship in relationships.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-            listing.add(RelationshipText::of(relationship))?;
+            listing.add(RelationshipText::from_wire(relationship))?;
             (count, left) = (count + 1, left - 1);
         }
     }

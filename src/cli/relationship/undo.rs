@@ -231,7 +231,7 @@ impl Tally {
 fn to_line(undone: UndoneRelationship) -> String {
     let result = undone.result();
     let detail = undone.detail;
-    let relationship = RelationshipText::of(undone.relationship.unwrap_or_default());
+    let relationship = RelationshipText::from_wire(undone.relationship.unwrap_or_default());
     match result {
         UndoResult::Restored => format!("restore  {relationship}"),
         UndoResult::Deleted => format!("delete   {relationship}"),
@@ -244,7 +244,7 @@ fn to_line(undone: UndoneRelationship) -> String {
 
 fn undone_to_json(undone: UndoneRelationship) -> Value {
     let result = undone.result().as_str_name().trim_start_matches("UNDO_RESULT_").to_ascii_lowercase();
-    let mut object = RelationshipText::of(undone.relationship.unwrap_or_default()).into_json();
+    let mut object = RelationshipText::from_wire(undone.relationship.unwrap_or_default()).into_json();
     object["result"] = json!(result);
     if !undone.detail.is_empty() {
         object["detail"] = json!(undone.detail);

@@ -44,8 +44,9 @@ fn ending(path: &Path) -> String {
 
 /// Finds all files with a suitable name. Skips hidden ones, and links to folders.
 fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), ValidationProblem> {
-    let unreadable =
-        |error: std::io::Error| ValidationProblem::whole(format!("it cannot be read: {error}")).of(folder.to_owned());
+    let unreadable = |error: std::io::Error| {
+        ValidationProblem::whole(format!("it cannot be read: {error}")).with_file(folder.to_owned())
+    };
     let entries = fs::read_dir(folder).and_then(|entries| entries.take(MAX_ENTRIES).collect::<Result<Vec<_>, _>>());
     let mut entries = entries.map_err(unreadable)?;
     entries.sort_by_key(fs::DirEntry::file_name);

@@ -52,7 +52,7 @@ fn lines(message: WatchResponse) -> Vec<String> {
     }
     for update in message.updates {
         let operation = operation(&update);
-        lines.push(format!("{operation:<6} {}", RelationshipText::of(update.relationship.unwrap_or_default())));
+        lines.push(format!("{operation:<6} {}", RelationshipText::from_wire(update.relationship.unwrap_or_default())));
     }
     if message.is_checkpoint {
         lines.push(format!("zookie {}", message.changes_through.unwrap_or_default().token));
@@ -63,7 +63,7 @@ fn lines(message: WatchResponse) -> Vec<String> {
 fn document(message: WatchResponse) -> Value {
     let updates = message.updates.into_iter().map(|update| {
         let operation = operation(&update);
-        let relationship = RelationshipText::of(update.relationship.unwrap_or_default()).into_json();
+        let relationship = RelationshipText::from_wire(update.relationship.unwrap_or_default()).into_json();
         json!({ "operation": operation, "relationship": relationship })
     });
     let updates: Vec<Value> = updates.collect();

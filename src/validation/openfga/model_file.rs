@@ -65,7 +65,7 @@ pub(super) fn compile(model: &Model, path: &Path) -> Result<Schema, ValidationPr
     model.compile_new().map_err(|error| {
         let problem = wrong(&error.error);
         match error.file {
-            Some(file) => problem.of(path.with_file_name(file)),
+            Some(file) => problem.with_file(path.with_file_name(file)),
             None => problem,
         }
     })
@@ -132,7 +132,7 @@ fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, Validati
     Model::join(&schema.text, found).map_err(|error| {
         let problem = wrong(&error.error);
         match error.file {
-            Some(file) => problem.of(path_of(folder, &file)),
+            Some(file) => problem.with_file(path_of(folder, &file)),
             None => problem,
         }
     })

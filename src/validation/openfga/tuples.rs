@@ -66,7 +66,7 @@ pub(super) fn load(
             let file: Rc<Path> = path.into();
             Ok(found.into_iter().map(|it| LocatedTuple { file: Some(Rc::clone(&file)), ..it }).collect())
         }
-        Err(problem) if shows_tuples(&text) => Err(problem.of(path)),
+        Err(problem) if shows_tuples(&text) => Err(problem.with_file(path)),
         // The file may be anywhere, and the problem would quote it.
         Err(_) => {
             Err(refuse("it is not a file of tuples, each with a `user`, a `relation` and an `object`".to_owned()))

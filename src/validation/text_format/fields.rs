@@ -257,7 +257,7 @@ mod tests {
         }
         all.into_tuple(None)
             .map_err(|error| error.to_string())
-            .map(|tuple| RelationshipText::of(relationship_to_wire(&tuple)).to_string())
+            .map(|tuple| RelationshipText::from_wire(relationship_to_wire(&tuple)).to_string())
     }
 
     #[test]

@@ -75,7 +75,7 @@ mod tests {
         for (written, wire, printed) in cases {
             let tuple = parse_tuple(&format!("doc:a#some@{written}")).expect(written);
             assert_eq!(tuple.key.subject.to_string(), wire);
-            let text = RelationshipText::of(relationship_to_wire(&tuple)).to_string();
+            let text = RelationshipText::from_wire(relationship_to_wire(&tuple)).to_string();
             assert_eq!(text, format!("doc:a#some@{}", printed.unwrap_or(written)));
             assert_eq!(parse_tuple(&text), Ok(tuple));
         }

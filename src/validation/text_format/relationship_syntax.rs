@@ -281,7 +281,7 @@ pub struct RelationshipText {
 
 impl RelationshipText {
     /// Formats the parts of a relationship.
-    pub fn of(relationship: wire::Relationship) -> Self {
+    pub fn from_wire(relationship: wire::Relationship) -> Self {
         let caveat = relationship.optional_caveat.map(|caveat| {
             let context = caveat.context.filter(|context| !context.fields.is_empty());
             // A context that JSON cannot represent cannot be shown.

@@ -336,7 +336,7 @@ mod tests {
         loop {
             match table.next() {
                 Ok(Some((line, tuple))) => {
-                    found.push((line, RelationshipText::of(relationship_to_wire(&tuple)).to_string()))
+                    found.push((line, RelationshipText::from_wire(relationship_to_wire(&tuple)).to_string()))
                 }
                 Ok(None) => return (found, None),
                 Err(error) => return (found, Some(error.to_string())),

@@ -24,7 +24,7 @@ pub(super) fn text(relationship: &Relationship) -> String {
     {
         subject.optional_relation.clear();
     }
-    RelationshipText::of(relationship).to_string()
+    RelationshipText::from_wire(relationship).to_string()
 }
 
 /// Formats the subject of a relationship, which a check can ask about.

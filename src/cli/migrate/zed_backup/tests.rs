@@ -14,7 +14,7 @@ fn read(bytes: &[u8]) -> Result<(String, Option<String>, Vec<String>), BackupErr
     let mut reader = BackupReader::new(bytes)?;
     let mut all = Vec::new();
     while let Some(relationship) = reader.next(Some(bytes.len() as u64))? {
-        all.push(RelationshipText::of(relationship).to_string());
+        all.push(RelationshipText::from_wire(relationship).to_string());
     }
     Ok((reader.schema().to_owned(), reader.token(), all))
 }

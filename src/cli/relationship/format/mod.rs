@@ -167,7 +167,7 @@ impl<R: Read> Records for BackupRecords<R> {
             };
             self.read = number;
             if number > self.skip {
-                let text = RelationshipText::of(relationship).to_string();
+                let text = RelationshipText::from_wire(relationship).to_string();
                 return parse_tuple(&text).map(|tuple| Some((number, tuple))).map_err(|error| wrong(error.to_string()));
             }
         }

@@ -17,7 +17,7 @@ fn relationships_read_back_as_written() {
         r#"document:1#viewer@user:emil[weekday:{"text":"[expiration:1]"}]"#,
     ] {
         let tuple = parse_tuple(text).unwrap();
-        assert_eq!(RelationshipText::of(relationship_to_wire(&tuple)).to_string(), text);
+        assert_eq!(RelationshipText::from_wire(relationship_to_wire(&tuple)).to_string(), text);
     }
 }
 
