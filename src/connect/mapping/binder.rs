@@ -120,7 +120,7 @@ impl Binder<'_> {
         if found.is_none() {
             let names: Vec<&str> = self.columns.iter().map(|column| column.name.as_str()).take(40).collect();
             let message = format!("{} has no column {name:?}; it has: {}", self.table, names.join(", "));
-            self.faults.push(quoted.fault(offset, message));
+            self.faults.push(quoted.fault(offset, message).with_missing_column(name));
         }
         found
     }

@@ -67,7 +67,7 @@ type Word<'t> = (usize, &'t str);
 
 impl Condition {
     pub(super) fn compile(quoted: &Quoted, columns: &[Column]) -> Result<Self, Fault> {
-        let (text, named) = plain(&quoted.value, columns).map_err(|(at, message)| quoted.fault(at, message))?;
+        let (text, named) = plain(quoted, columns)?;
         let text = text.as_str();
         let words = words(text);
         if !named.iter().any(|column| names(&words, column)) {
@@ -230,17 +230,20 @@ fn explain(message: &str, words: &[Word<'_>]) -> String {
     message.to_owned()
 }
 
-/// `text` with a plain name of the same length for each one between backquotes, and the columns with these names; or where
-/// and why there is no such column.
-fn plain(text: &str, columns: &[Column]) -> Result<(String, Vec<Column>), (usize, String)> {
+/// The text of `quoted` with a plain name of the same length for each one between backquotes, and the columns with these
+/// names. Fails if there is no such column.
+fn plain(quoted: &Quoted, columns: &[Column]) -> Result<(String, Vec<Column>), Fault> {
+    let text = quoted.value.as_str();
     let mut named = columns.to_vec();
     let mut places = Vec::new();
     for (begin, word) in words(text) {
         let Some(name) = word.strip_prefix('`') else { continue };
-        let name = name.strip_suffix('`').ok_or_else(|| (begin, "this ` is not closed".to_owned()))?;
+        let name = name.strip_suffix('`').ok_or_else(|| quoted.fault(begin, "this ` is not closed"))?;
         let at = columns.iter().position(|column| column.name == name);
-        let at =
-            at.ok_or_else(|| (begin, format!("there is no column {name:?}; the columns are: {}", listed(columns))))?;
+        let at = at.ok_or_else(|| {
+            let message = format!("there is no column {name:?}; the columns are: {}", listed(columns));
+            quoted.fault(begin, message).with_missing_column(name)
+        })?;
         if is_plain(name) {
             // The column's name may also stand elsewhere without backquotes.
             places.push((begin..begin + word.len(), format!(" {name} ")));

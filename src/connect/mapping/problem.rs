@@ -12,6 +12,8 @@ pub struct Problem {
     pub column: usize,
     /// What is wrong, and how to correct it.
     pub message: String,
+    /// The column that the table lacks, if that is the problem.
+    pub missing_column: Option<String>,
 }
 
 impl fmt::Display for Problem {
@@ -28,11 +30,17 @@ pub(super) type Span = Range<usize>;
 pub(crate) struct Fault {
     pub(super) offset: usize,
     pub(super) message: String,
+    missing_column: Option<String>,
 }
 
 impl Fault {
     pub(crate) fn new(offset: usize, message: impl Into<String>) -> Self {
-        Self { offset, message: message.into() }
+        Self { offset, message: message.into(), missing_column: None }
+    }
+
+    /// Records that the problem is the lack of this column.
+    pub(super) fn with_missing_column(self, name: &str) -> Self {
+        Self { missing_column: Some(name.to_owned()), ..self }
     }
 
     /// Converts the offset to a line and a column of `text`.
@@ -47,6 +55,7 @@ impl Fault {
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
             message: self.message,
+            missing_column: self.missing_column,
         }
     }
 }

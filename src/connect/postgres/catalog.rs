@@ -329,7 +329,7 @@ impl SourceTable {
 
     /// Adds to a problem with a generated column why it does not exist for a connector.
     pub(super) fn explain(&self, mut problem: Problem) -> Problem {
-        if self.generated.iter().any(|column| problem.message.contains(&format!("no column {column:?}"))) {
+        if problem.missing_column.as_ref().is_some_and(|column| self.generated.contains(column)) {
             problem.message.push_str("; the server does not report generated columns");
         }
         problem
