@@ -15,13 +15,13 @@ pub(crate) fn run<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// The lower priority of [`behind_all`] (nice values, sched(7)).
+/// The lower priority of [`run_low_priority`] (nice values, sched(7)).
 #[cfg(target_os = "linux")]
 const NICE: i32 = 10;
 
 /// Runs `work` on a thread of its own with low priority, if the runtime has several threads: for work that nobody waits
 /// for.
-pub(crate) async fn behind_all<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return Ok(work());
     }
@@ -40,7 +40,9 @@ pub(crate) async fn behind_all<T: Send + 'static>(work: impl FnOnce() -> T + Sen
 
 /// Runs `work` on a thread of its own, if the runtime has several threads: for work that may take long while other
 /// tasks continue.
-pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::spawn_blocking(work).await?,
         _ => work(),

@@ -18,7 +18,7 @@ use crate::replica::Replica;
 /// not hold back a correct clock.
 const AHEAD_MS: u64 = 60_000;
 /// How long the majority's time is reused: every command needs a stamp.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const MAJORITY_TIME_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The time by a majority, and when it was computed.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub(crate) struct ClusterClock {
 impl ClusterClock {
     /// Uses the clock of this node, and reports it to the others from now on.
     pub(crate) fn new(own: Arc<dyn WallClock>, peers: Arc<Peers>, leader: LeaderWatch) -> Self {
-        peers.clocks().tell(Arc::clone(&own));
+        peers.clocks().set_clock(Arc::clone(&own));
         Self { own, peers, leader, noted: Mutex::default() }
     }
 
@@ -64,11 +64,11 @@ impl ClusterClock {
     /// The time that a leader stamps into a command: its own, within the bound if a majority has reported theirs. A
     /// newly elected leader has heard from a majority: with their votes. Older versions report no time, and set no
     /// bound.
-    pub(crate) fn stamp(&self) -> TimestampMs {
+    pub(crate) fn command_time(&self) -> TimestampMs {
         let own = self.own.now();
         let now = monotonic();
         let mut noted = self.noted.lock();
-        if noted.is_none_or(|noted| now.saturating_duration_since(noted.at) >= ASK_EVERY) {
+        if noted.is_none_or(|noted| now.saturating_duration_since(noted.at) >= MAJORITY_TIME_LIFETIME) {
             *noted = self.confirmed().map(|time| MajorityTime { at: now, time }).or(*noted);
         }
         noted.map_or(own, |noted| own.min(noted.bound(now)))
@@ -104,17 +104,17 @@ pub(crate) struct PeerClocks {
 
 impl PeerClocks {
     /// Sets the clock whose time this node reports. Only the first call counts.
-    pub(crate) fn tell(&self, clock: Arc<dyn WallClock>) {
+    pub(crate) fn set_clock(&self, clock: Arc<dyn WallClock>) {
         let _ = self.own.set(clock);
     }
 
     /// The time that this node reports; 0 for none.
-    pub(crate) fn said(&self) -> u64 {
+    pub(crate) fn reported_time(&self) -> u64 {
         self.own.get().map_or(0, |clock| clock.now().0)
     }
 
     /// Records the time that `node_id` reported in answer to a message sent at `asked`.
-    pub(crate) fn hear(&self, node_id: u64, asked: Instant, said: u64) {
+    pub(crate) fn record_answer(&self, node_id: u64, asked: Instant, said: u64) {
         let now = monotonic();
         let mut heard = self.heard.lock();
         // This bounds their number by the number of nodes contacted within that time.
@@ -134,10 +134,10 @@ impl PeerClocks {
 }
 
 // Notices that the wall clock of this node differs from those of the other members. Relationships expire by it, and
-// certificates are judged by it, so a wrong one denies access on this node alone.
+// certificates are checked by it, so a wrong one denies access on this node alone.
 
 /// Clocks may differ by this much, in milliseconds. Synchronised ones differ by far less.
-const TOLERATED: i64 = 10_000;
+const MAX_SKEW_MS: i64 = 10_000;
 
 /// How far this node's clock is ahead of those of most others, in milliseconds; negative if it is behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,23 +155,23 @@ impl fmt::Display for ClockSkew {
     }
 }
 
-/// Judges this node's clock by how far those of the others are ahead of it. It is wrong if more than half of them say so.
+/// Compares this node's clock with those of the others, given how far each is ahead. This clock is wrong if more than half of them say so.
 /// Of two nodes, both say it: nobody knows whose clock is right.
-fn judge(mut others: Vec<i64>) -> Option<ClockSkew> {
+fn find_skew(mut others: Vec<i64>) -> Option<ClockSkew> {
     others.sort_unstable();
     // More than half of the others are ahead by at least the first number, and by at most the second.
     let least = *others.get(others.len().checked_sub(1)? / 2)?;
-    let most = *others.get(others.len() / 2)?;
-    if least > TOLERATED {
+    let max_count = *others.get(others.len() / 2)?;
+    if least > MAX_SKEW_MS {
         return Some(ClockSkew(-least));
     }
-    (most < -TOLERATED).then_some(ClockSkew(-most))
+    (max_count < -MAX_SKEW_MS).then_some(ClockSkew(-max_count))
 }
 
 impl Replica {
     /// Whether the clock of this node is wrong, as far as the others have answered.
     pub(crate) fn wrong_clock(&self) -> Option<ClockSkew> {
-        judge(self.peers().clocks_ahead())
+        find_skew(self.peers().clocks_ahead())
     }
 }
 
@@ -222,17 +222,17 @@ mod tests {
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the machine has run for so long");
         for (node_id, asked, said) in [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
         {
-            clocks.hear(node_id, asked, said);
+            clocks.record_answer(node_id, asked, said);
         }
         assert_eq!(clocks.heard(), BTreeMap::from([(1, TimestampMs(500)), (4, TimestampMs(7))]));
-        assert_eq!(clocks.said(), 0, "nobody has said which clock is this node's");
+        assert_eq!(clocks.reported_time(), 0, "nobody has said which clock is this node's");
     }
 
     #[test]
     fn a_clock_is_wrong_if_most_others_say_so() {
         const HOUR: i64 = 3_600_000;
         for (others, expected) in [
-            (&[TOLERATED][..], None),
+            (&[MAX_SKEW_MS][..], None),
             (&[], None),
             (&[HOUR], Some(-HOUR)),
             (&[-HOUR], Some(HOUR)),
@@ -245,7 +245,7 @@ mod tests {
             (&[-HOUR, 0, -HOUR, 0], None),
             (&[-HOUR, 0, -HOUR, -HOUR], Some(HOUR)),
         ] {
-            assert_eq!(judge(others.to_vec()), expected.map(ClockSkew), "{others:?}");
+            assert_eq!(find_skew(others.to_vec()), expected.map(ClockSkew), "{others:?}");
         }
     }
 

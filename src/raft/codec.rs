@@ -17,7 +17,7 @@ use crate::FeatureLevel;
 const VERSION: u8 = 2;
 /// The layout of [`VERSION`], for the state of a cluster above the first feature level. Programs without feature levels
 /// do not know this version, and so refuse a state that they could no longer follow.
-const LEVELLED: u8 = 3;
+const LEVELLED_VERSION: u8 = 3;
 
 /// Largest record, in bytes. A log entry must fit into one message between nodes.
 pub(crate) const RECORD_BYTES: usize = 24 << 20;
@@ -32,7 +32,7 @@ pub enum CodecError {
     Empty,
     /// Made by another version of the product.
     #[error(
-        "this version reads record versions {VERSION} and {LEVELLED}, not {0}: run the version that wrote the record"
+        "this version reads record versions {VERSION} and {LEVELLED_VERSION}, not {0}: run the version that wrote the record"
     )]
     Version(u8),
     /// Damaged.
@@ -55,7 +55,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Encodes a record of the state at `level`.
 pub(crate) fn encode_at<T: Serialize>(level: FeatureLevel, value: &T) -> Vec<u8> {
-    encode_as(if level == FeatureLevel::FIRST { VERSION } else { LEVELLED }, value)
+    encode_as(if level == FeatureLevel::FIRST { VERSION } else { LEVELLED_VERSION }, value)
 }
 
 fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
@@ -101,7 +101,7 @@ pub(crate) fn decode_large<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
 
 fn decode_up_to<const BYTES: usize, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (&version, body) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if ![VERSION, LEVELLED].contains(&version) {
+    if ![VERSION, LEVELLED_VERSION].contains(&version) {
         return Err(CodecError::Version(version));
     }
     let (value, used) =

@@ -35,10 +35,10 @@ use crate::{
 /// Bounds of the tuples that one command removes.
 const PER_COMMAND: (usize, usize) = (128, 512);
 /// If finding them takes less than the first time, the number grows; if it takes more than the second, it shrinks.
-const TO_FIND: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(20));
+const SEARCH_TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(20));
 /// The longest rest after a command. If each commit is slow, others wait for the disk or the network and not for this
 /// task; and expired tuples must be removed eventually.
-const LONGEST_REST: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pace of the removal.
 #[derive(Debug)]
@@ -60,16 +60,16 @@ impl RemovalThrottle {
 
     /// Adjusts the pace to the time that finding one command's tuples took.
     pub(crate) fn found_in(&mut self, took: Duration) {
-        if took > TO_FIND.1 {
+        if took > SEARCH_TIME_BOUNDS.1 {
             self.per_command = (self.per_command / 2).max(PER_COMMAND.0);
-        } else if took < TO_FIND.0 {
+        } else if took < SEARCH_TIME_BOUNDS.0 {
             self.per_command = (self.per_command * 2).min(PER_COMMAND.1);
         }
     }
 
     /// How long others have the log to themselves after a command that took this long.
     pub(crate) fn rest_after(&self, took: Duration) -> Duration {
-        took.min(LONGEST_REST)
+        took.min(MAX_PAUSE)
     }
 }
 
@@ -82,13 +82,13 @@ impl RemovalThrottle {
 /// Time limit for one proposal: a leader without a majority must not accumulate them.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds of the time between two searches.
-const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+const SEARCH_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
 /// The number of searches in the grace period.
-const LOOKS: u32 = 10;
+const SEARCHES_PER_GRACE: u32 = 10;
 /// The maximum count of waiting tuples; counting all would mean scanning them repeatedly.
 const MAX_COUNTED: usize = 100_000;
 /// The number of tuples that are read to find the oldest waiting one.
-const FOR_THE_FIRST: usize = 16;
+const OLDEST_PROBE_TUPLES: usize = 16;
 
 /// The dependencies of the task.
 pub(crate) struct ExpirationTask {
@@ -106,17 +106,17 @@ pub(crate) struct ExpirationTask {
 struct ExpirationCursor {
     /// The last removed tuple; `None` at the beginning.
     after: Option<ExpiringTuple>,
-    looks: u32,
+    searches: u32,
     pace: RemovalThrottle,
 }
 
 impl ExpirationCursor {
     /// Prepares the next search. Some searches begin at the start, since tuples that have already expired can be
     /// written at any time.
-    fn look_again(&mut self) {
-        self.looks += 1;
-        if self.looks > LOOKS {
-            (self.after, self.looks) = (None, 0);
+    fn restart_search(&mut self) {
+        self.searches += 1;
+        if self.searches > SEARCHES_PER_GRACE {
+            (self.after, self.searches) = (None, 0);
         }
     }
 }
@@ -127,8 +127,10 @@ impl ExpirationTask {
         let begun = BootInstant::now();
         let grace = self.options.remove_expired_after;
         let mut trust = ClockTrust::new(grace.unwrap_or_default(), self.applied.borrow().cluster_time);
-        let look_every = grace.map_or(LOOK_EVERY.1, |grace| (grace / LOOKS).clamp(LOOK_EVERY.0, LOOK_EVERY.1));
-        let mut ticks = tokio::time::interval(look_every);
+        let search_interval = grace.map_or(SEARCH_INTERVAL_BOUNDS.1, |grace| {
+            (grace / SEARCHES_PER_GRACE).clamp(SEARCH_INTERVAL_BOUNDS.0, SEARCH_INTERVAL_BOUNDS.1)
+        });
+        let mut ticks = tokio::time::interval(search_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut doubted = false;
         let mut cursor = ExpirationCursor::default();
@@ -151,7 +153,7 @@ impl ExpirationTask {
                 );
             }
             doubted = trust.doubts();
-            cursor.look_again();
+            cursor.restart_search();
             if let Err(error) = self.work(&mut cursor, until, confirmed).await {
                 log_error!(%error, "expired relationships cannot be searched");
             }
@@ -179,7 +181,7 @@ impl ExpirationTask {
         let mut rests_until = measured;
         while self.is_due() {
             let begun = monotonic();
-            let ExpiredPage { found, next } = self.look(cursor, until, cursor.pace.per_command()).await?;
+            let ExpiredPage { found, next } = self.search(cursor, until, cursor.pace.per_command()).await?;
             cursor.pace.found_in(monotonic().saturating_duration_since(begun));
             tokio::time::sleep(rests_until.saturating_duration_since(monotonic())).await;
             let proposed = monotonic();
@@ -202,7 +204,7 @@ impl ExpirationTask {
             }
             let now = monotonic();
             rests_until = now + cursor.pace.rest_after(now.saturating_duration_since(proposed));
-            if now.saturating_duration_since(measured) >= LOOK_EVERY.1 {
+            if now.saturating_duration_since(measured) >= SEARCH_INTERVAL_BOUNDS.1 {
                 self.measure(cursor, until, self.proposer.clock().confirmed().unwrap_or(until)).await?;
                 measured = now;
             }
@@ -210,10 +212,10 @@ impl ExpirationTask {
         Ok(())
     }
 
-    async fn look(&self, cursor: &ExpirationCursor, until: TimestampMs, most: usize) -> io::Result<ExpiredPage> {
+    async fn search(&self, cursor: &ExpirationCursor, until: TimestampMs, max_count: usize) -> io::Result<ExpiredPage> {
         let store = Arc::clone(&self.store);
         let after = cursor.after.clone();
-        blocking::aside(move || store.expired(after.as_ref(), until, most).map_err(io::Error::other)).await
+        blocking::run_blocking(move || store.expired(after.as_ref(), until, max_count).map_err(io::Error::other)).await
     }
 
     /// Proposes a removal; returns whether it was applied.
@@ -236,9 +238,10 @@ impl ExpirationTask {
         let store = Arc::clone(&self.store);
         let after = cursor.after.clone();
         let count = move || store.count_expired(after.as_ref(), until, MAX_COUNTED).map_err(io::Error::other);
-        let waiting = blocking::aside(count).await?;
+        let waiting = blocking::run_blocking(count).await?;
         METRICS.expired_waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
-        let oldest = self.look(cursor, now, FOR_THE_FIRST).await?.found.first().map_or(now, |first| first.expires_at);
+        let oldest =
+            self.search(cursor, now, OLDEST_PROBE_TUPLES).await?.found.first().map_or(now, |first| first.expires_at);
         METRICS.expired_oldest.set(Duration::from_millis(now.0.saturating_sub(oldest.0)).as_secs_f64());
         Ok(())
     }
@@ -326,10 +329,10 @@ mod tests {
     /// What may be removed after each `(elapsed, confirmed)`, in seconds.
     fn until(begun: u64, said: &[(u64, u64)]) -> Vec<u64> {
         let mut trust = ClockTrust::new(Duration::from_secs(GRACE), TimestampMs(begun * 1000));
-        let looks = said.iter().map(|(elapsed, confirmed)| {
+        let searches = said.iter().map(|(elapsed, confirmed)| {
             trust.until(Duration::from_secs(*elapsed), TimestampMs(confirmed * 1000)).0 / 1000
         });
-        looks.collect()
+        searches.collect()
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl FeatureLevel {
     pub const STORES: Self = Self(4);
     /// A store has versions of its schema beside the active one.
     pub const SCHEMA_VERSIONS: Self = Self(5);
-    /// Apply limits how much may have been written since a change was judged.
+    /// Apply limits how much may have been written since a change was validated.
     pub const BOUNDED_JUDGEMENTS: Self = Self(5);
     /// A part of the checks can be tried with another schema.
     pub const SHADOWS: Self = Self(5);

@@ -31,7 +31,7 @@ const BULK_TUPLES: usize = 100;
 /// A bulk write is proposed while fewer tuples are unapplied than the voters apply in this time.
 const WINDOW: Duration = Duration::from_millis(50);
 /// The least window. Slow fsyncs look like a slow pace too, and writes must still be able to share one.
-const LEAST_TUPLES: usize = 1_000;
+const MIN_TUPLES: usize = 1_000;
 /// The largest window: more gains no throughput, and the pace may fall at any moment.
 const MAX_TUPLES: usize = 3_000;
 /// The window grows by this many tuples for each millisecond to the most distant voter: those on their way delay no reader.
@@ -115,7 +115,7 @@ impl Reservation {
         let took = monotonic().saturating_duration_since(self.since);
         let tuples = self.backlog as u128 * WINDOW.as_micros() / took.as_micros().max(1);
         let tuples = usize::try_from(tuples).unwrap_or(usize::MAX);
-        self.flow.window.store(tuples.clamp(LEAST_TUPLES, MAX_TUPLES), Ordering::Relaxed);
+        self.flow.window.store(tuples.clamp(MIN_TUPLES, MAX_TUPLES), Ordering::Relaxed);
     }
 }
 
@@ -213,7 +213,7 @@ pub(crate) fn bulk_tuples(body: &CommandBody) -> Option<usize> {
     bulk(match body.change() {
         CommandBody::WriteTuples(write) => write.updates.len(),
         CommandBody::DeleteStep(step) => of_step(step.delete.limit),
-        CommandBody::JudgedChange(judged) => match &judged.change {
+        CommandBody::JudgedChange(prescanned) => match &prescanned.change {
             TupleChange::Write(write) => write.updates.len(),
             TupleChange::DeleteStep(step) => of_step(step.delete.limit),
             TupleChange::Delete(_) => 0,
@@ -228,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(500);
+    const MAX_WAIT: Duration = Duration::from_millis(500);
     const ENTRY_TUPLES: usize = 1_000;
 
     /// One follower, which applies an entry in the time that `apply` says; it is frozen while that is `None`.
@@ -252,11 +252,11 @@ mod tests {
             async move {
                 sleep(self.distance).await;
                 if self.apply.borrow().is_none() {
-                    sleep(2 * PATIENCE).await;
+                    sleep(2 * MAX_WAIT).await;
                     return None;
                 }
                 let mut applied = self.applied.subscribe();
-                Some(timeout(PATIENCE, applied.wait_for(|applied| *applied >= at.index())).await.is_ok())
+                Some(timeout(MAX_WAIT, applied.wait_for(|applied| *applied >= at.index())).await.is_ok())
             }
             .boxed()
         }
@@ -333,7 +333,7 @@ mod tests {
 
         follower.applied.subscribe().wait_for(|applied| *applied == 400).await.unwrap();
         import(&follower, &flow, 1).await;
-        sleep(PATIENCE).await;
+        sleep(MAX_WAIT).await;
         assert_eq!(import(&follower, &flow, 100).await.1, 3);
     }
 

@@ -24,19 +24,19 @@ use crate::{CommandBody, codec};
 
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.
-const MAX_UNDER_WAY: usize = 4;
+const MAX_MESSAGES_IN_FLIGHT: usize = 4;
 /// The maximum number of proposals in a message.
-const MAX_IN_ONE: usize = 256;
+const MAX_PROPOSALS_PER_MESSAGE: usize = 256;
 /// The maximum number of bytes that a message proposes, if it has more than one proposal.
 const MAX_BYTES: usize = 1 << 20;
 
 /// How long the answer to a proposal that was sent is awaited once another node leads. A leader that handed over answers
 /// at once; one that is frozen never does, and the client can only repeat what it knows to be undecided.
-const DEPOSED_ANSWER: Duration = Duration::from_secs(1);
+const DEPOSED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader gets proposals one by one after it did not understand a message of several: it runs an older
 /// version, and will be upgraded.
-const ONE_BY_ONE: Duration = Duration::from_secs(60);
+const UNBATCHED_PERIOD: Duration = Duration::from_secs(60);
 
 /// One of the proposals in a message. The answer has one [`Attempt`] for each, in order.
 #[derive(Debug, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl LeaderQueue {
                 let _ = late.answer.send(Attempt::GivenUp(not_sent()));
             }
             let more = content.as_ref().map_or(0, |waiting| waiting.bytes);
-            if taken.len() == MAX_IN_ONE || (!taken.is_empty() && bytes + more > MAX_BYTES) {
+            if taken.len() == MAX_PROPOSALS_PER_MESSAGE || (!taken.is_empty() && bytes + more > MAX_BYTES) {
                 break;
             }
             bytes += more;
@@ -120,12 +120,12 @@ pub(crate) struct Forwarder {
     peers: Arc<Peers>,
     lanes: Mutex<BTreeMap<Leader, LeaderQueue>>,
     /// The leader that did not understand a message of several proposals, and when.
-    one_by_one: Mutex<Option<(Leader, Instant)>>,
+    unbatched: Mutex<Option<(Leader, Instant)>>,
 }
 
 impl Forwarder {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, lanes: Mutex::default(), one_by_one: Mutex::default() }
+        Self { peers, lanes: Mutex::default(), unbatched: Mutex::default() }
     }
 
     /// Sends a proposal of `bytes` to `leader`, and waits for the answer until `deadline`. Once `deposed` is ready, an
@@ -156,7 +156,7 @@ impl Forwarder {
                 return Ok(Attempt::Rejected(Rejection::NotLeader { leader: None }));
             }
             let late = || Attempt::GivenUp(unknown(&leader.1, "another node leads now"));
-            tokio::time::timeout(DEPOSED_ANSWER, answered).await.unwrap_or_else(|_| Ok(late()))
+            tokio::time::timeout(DEPOSED_ANSWER_TIMEOUT, answered).await.unwrap_or_else(|_| Ok(late()))
         };
         match tokio::time::timeout_at(deadline.into(), attempt).await {
             Ok(Ok(attempt)) => attempt,
@@ -175,14 +175,14 @@ impl Forwarder {
             lane.waiting.pop_front();
         }
         lane.waiting.push_back(slot);
-        if lane.under_way < MAX_UNDER_WAY {
+        if lane.under_way < MAX_MESSAGES_IN_FLIGHT {
             lane.under_way += 1;
-            tokio::spawn(Arc::clone(self).carry(leader));
+            tokio::spawn(Arc::clone(self).drain_queue(leader));
         }
     }
 
     /// Sends messages one after another until no proposal waits.
-    async fn carry(self: Arc<Self>, leader: Leader) {
+    async fn drain_queue(self: Arc<Self>, leader: Leader) {
         // Clients that were answered together ask again together. Without this pause, the runtime runs this task before
         // those of the other requests, and sends the first few alone: a message costs far more than a proposal in it.
         tokio::task::yield_now().await;
@@ -207,8 +207,8 @@ impl Forwarder {
     }
 
     async fn send(&self, leader: &Leader, message: Vec<QueuedProposal>) {
-        let singly = |(who, since): &(Leader, Instant)| who == leader && monotonic() < *since + ONE_BY_ONE;
-        if message.len() == 1 || self.one_by_one.lock().as_ref().is_some_and(singly) {
+        let singly = |(who, since): &(Leader, Instant)| who == leader && monotonic() < *since + UNBATCHED_PERIOD;
+        if message.len() == 1 || self.unbatched.lock().as_ref().is_some_and(singly) {
             return self.send_singly(leader, message).await;
         }
         let span = |one: &QueuedProposal| one.span.in_scope(|| forwarding(MessageKind::Propose, leader.0));
@@ -237,7 +237,7 @@ impl Forwarder {
             }
             // The leader runs a version that accepts proposals only one by one.
             Err(CallError::NotUnderstood { .. }) => {
-                *self.one_by_one.lock() = Some((leader.clone(), monotonic()));
+                *self.unbatched.lock() = Some((leader.clone(), monotonic()));
                 self.send_singly(leader, message).await;
             }
             Err(error) => {

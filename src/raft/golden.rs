@@ -340,7 +340,7 @@ fn messages(golden: &mut Golden) {
         ForwardedProposal { op_id: 7, traceparent: "00-aa-bb-01".into(), body: Arc::new(bodies()[0].1.clone()) };
     golden.record("propose_many", &Bytes(codec::encode(&vec![forwarded])));
     let awaited =
-        PointRequest::Await { store: StoreId::DEFAULT, at: Revision::new(6), patience: Duration::from_millis(900) };
+        PointRequest::Await { store: StoreId::DEFAULT, at: Revision::new(6), timeout: Duration::from_millis(900) };
     golden.record("await_points", &Bytes(codec::encode(&awaited)));
     let refused = Outcome::Refused(Refusal::KeyReused);
     for (name, outcome) in [

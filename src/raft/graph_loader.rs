@@ -24,7 +24,7 @@ pub(crate) fn graphs_of(store: &dyn StateStore, bytes: usize) -> (Arc<Graphs>, A
 
 /// Fills all requested graphs, that of the default store first, since it is used most. Runs until `stopping` is
 /// cancelled.
-pub(crate) async fn keep_filled(
+pub(crate) async fn fill_graphs(
     graphs: Arc<Graphs>,
     store: Arc<dyn StateStore>,
     wanted: Arc<Notify>,
@@ -37,7 +37,7 @@ pub(crate) async fn keep_filled(
             let graphs = Arc::clone(&graphs);
             let store = Arc::clone(&store);
             let ends = stopping.clone();
-            match blocking::behind_all(move || graphs.fill_next(&*store, &|| !ends.is_cancelled())).await {
+            match blocking::run_low_priority(move || graphs.fill_next(&*store, &|| !ends.is_cancelled())).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => break,
                 Ok(Err(error)) => {

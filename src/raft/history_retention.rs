@@ -37,7 +37,7 @@ impl WatermarkTask {
     /// Runs as long as it is polled.
     pub(crate) async fn run(self) {
         let mut retention = Retention::new(self.options);
-        let mut ticks = tokio::time::interval(self.options.note_every());
+        let mut ticks = tokio::time::interval(self.options.sample_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -47,7 +47,7 @@ impl WatermarkTask {
             if !leads {
                 continue;
             }
-            match self.worthwhile(oldest) {
+            match self.is_release_due(oldest) {
                 Ok(true) => self.propose(oldest).await,
                 Ok(false) => {}
                 Err(error) => log_error!(%error, "cannot check whether old history can be removed"),
@@ -56,9 +56,9 @@ impl WatermarkTask {
     }
 
     /// Whether enough history can be released: an idle cluster must not fill its log with watermarks.
-    fn worthwhile(&self, oldest: Revision) -> Result<bool, StoreError> {
+    fn is_release_due(&self, oldest: Revision) -> Result<bool, StoreError> {
         let current = self.store.oldest();
-        let enough = oldest.index().saturating_sub(current.index()) >= self.options.at_a_time();
+        let enough = oldest.index().saturating_sub(current.index()) >= self.options.min_release();
         Ok(enough && self.store.changed_within(current, oldest)?)
     }
 
@@ -77,18 +77,18 @@ impl WatermarkTask {
 // The task that removes history that is no longer readable, in steps, so that requests are not slowed down.
 
 /// The rest after a step, as a multiple of the step's duration: collection uses about a fifth of one core.
-const REST: u32 = 4;
+const PAUSE_FACTOR: u32 = 4;
 /// The longest rest. A step takes long where others keep the machine busy, and history would pile up while they do.
-const LONGEST_REST: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// The longest interval between checks, even if history is released rarely: each snapshot leaves small files, and each
 /// check merges them.
-const SELDOMEST: Duration = Duration::from_secs(15);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Checks regularly whether there is something to remove. Runs as long as it is polled.
 pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
     let mut collector = Collector::new(store);
-    let mut ticks = tokio::time::interval(look_every.min(SELDOMEST));
+    let mut ticks = tokio::time::interval(look_every.min(MAX_CHECK_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -107,7 +107,7 @@ pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
                 }
             }
             match more {
-                Ok(true) => tokio::time::sleep((began.elapsed() * REST).min(LONGEST_REST)).await,
+                Ok(true) => tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await,
                 Ok(false) => break,
                 Err(error) => {
                     log_error!(%error, "old history could not be removed; it is tried again later");
@@ -125,9 +125,9 @@ pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
 // other node's clock. The records are lost in a restart, which only delays the release.
 
 /// The number of notes in the retention time. History is released late by up to one such part.
-const NOTES: u32 = 10;
+const SAMPLES_PER_RETENTION: u32 = 10;
 /// Bounds of the time between two notes.
-const NOTE_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(600));
+const SAMPLE_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(600));
 
 /// How much history is kept. A state stays if either of the first two options requires it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,13 +144,13 @@ pub struct HistoryOptions {
 impl HistoryOptions {
     /// The minimum number of states that are released at a time. A watermark is also a log entry, and counts among the
     /// newest states: if each released one state, an idle cluster would continue until only watermarks were left.
-    pub(crate) fn at_a_time(&self) -> u64 {
-        (self.retain_entries / u64::from(NOTES)).max(1)
+    pub(crate) fn min_release(&self) -> u64 {
+        (self.retain_entries / u64::from(SAMPLES_PER_RETENTION)).max(1)
     }
 
     /// The time between two notes.
-    pub(crate) fn note_every(&self) -> Duration {
-        (self.retain / NOTES).clamp(NOTE_EVERY.0, NOTE_EVERY.1)
+    pub(crate) fn sample_interval(&self) -> Duration {
+        (self.retain / SAMPLES_PER_RETENTION).clamp(SAMPLE_INTERVAL_BOUNDS.0, SAMPLE_INTERVAL_BOUNDS.1)
     }
 }
 
@@ -218,14 +218,14 @@ mod tests {
     #[test]
     fn notes_are_bounded() {
         let options = HistoryOptions { retain: Duration::from_secs(10), retain_entries: 0, remove_expired_after: None };
-        assert_eq!(options.note_every(), Duration::from_secs(1));
+        assert_eq!(options.sample_interval(), Duration::from_secs(1));
         let mut retention = Retention::new(options);
         let begin = Instant::now();
         for n in 1..1000 {
-            retention.note(begin + options.note_every() * n, Revision::new(u64::from(n)));
-            assert!(retention.notes.len() <= NOTES as usize + 1, "{}", retention.notes.len());
+            retention.note(begin + options.sample_interval() * n, Revision::new(u64::from(n)));
+            assert!(retention.notes.len() <= SAMPLES_PER_RETENTION as usize + 1, "{}", retention.notes.len());
         }
         let day = HistoryOptions { retain: Duration::from_secs(86_400), ..options };
-        assert_eq!(day.note_every(), NOTE_EVERY.1);
+        assert_eq!(day.sample_interval(), SAMPLE_INTERVAL_BOUNDS.1);
     }
 }

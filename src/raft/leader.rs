@@ -67,14 +67,14 @@ impl LeaderWatch {
     }
 
     /// Whether this node leads, and one set of voters is replacing another.
-    pub(crate) fn leads_half_changed(&self) -> bool {
+    pub(crate) fn leads_joint_membership(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let joint = metrics.membership_config.membership().get_joint_config().len() > 1;
         metrics.state == ServerState::Leader && joint
     }
 
     /// Keeps the members' addresses in `peers` up to date, for as long as the replica lives.
-    pub(crate) async fn tell_addresses(mut self, peers: Arc<Peers>) {
+    pub(crate) async fn publish_addresses(mut self, peers: Arc<Peers>) {
         loop {
             let addresses = {
                 let metrics = self.metrics.borrow_watched();
@@ -106,7 +106,7 @@ impl LeaderWatch {
     }
 
     /// Returns once this node knows another leader than the one with this id and address; otherwise never.
-    pub(crate) async fn another_than(&self, leader: u64, peer: &str) {
+    pub(crate) async fn await_other_leader(&self, leader: u64, peer: &str) {
         let mut watch = self.clone();
         while watch.current().is_none_or(|(id, address)| id == leader && address.peer == peer) {
             if !watch.changed().await {

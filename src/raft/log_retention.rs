@@ -26,11 +26,11 @@ use crate::snapshot::SnapshotFolder;
 use crate::state_machine::Raft;
 
 /// Interval of the checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The log's size is measured at every n-th check.
 const MEASURE_EVERY: u32 = 10;
 /// Nothing is kept for a member that has not answered for this long.
-const GONE: Duration = Duration::from_secs(10);
+const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// The snapshots that are being sent to other nodes, by receiver, with their last index.
 #[derive(Debug, Default)]
@@ -71,17 +71,17 @@ impl std::fmt::Display for CatchUpRetention {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { node_id, after, bytes, budget } = self;
         let mib = bytes >> 20;
-        let most = budget >> 20;
+        let max_count = budget >> 20;
         if bytes > budget {
             return write!(
                 f,
                 "node {node_id} is catching up and needs the log after entry {after}, which is not kept: the log has \
-                 {mib} MiB, and raft.keep_log_mib allows {most}"
+                 {mib} MiB, and raft.keep_log_mib allows {max_count}"
             );
         }
         write!(
             f,
-            "the log after entry {after} is kept for node {node_id}, which is catching up; it has {mib} MiB of {most}"
+            "the log after entry {after} is kept for node {node_id}, which is catching up; it has {mib} MiB of {max_count}"
         )
     }
 }
@@ -151,7 +151,7 @@ impl LogPurger {
                         let others = matched.iter().filter(|(id, _)| **id != metrics.id);
                         // A member that has not answered yet is not known to have anything.
                         let known = others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index)));
-                        ends.tell(now, &known.collect());
+                        ends.publish_retention(now, &known.collect());
                     }
                     None => ends.forget(),
                 }
@@ -161,18 +161,18 @@ impl LogPurger {
             let kept = needed.filter(|(_, after)| *after < ordinary);
             let kept = kept.map(|(node_id, after)| CatchUpRetention { node_id, after, bytes, budget: self.log.budget });
             let upto = kept.as_ref().filter(|kept| kept.bytes <= kept.budget).map_or(ordinary, |kept| kept.after);
-            self.tell(kept);
+            self.publish_retention(kept);
             if upto > purged && self.raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
-            if self.snapshots.making().is_due(now) && self.raft.trigger().snapshot().await.is_err() {
+            if self.snapshots.build_status().is_due(now) && self.raft.trigger().snapshot().await.is_err() {
                 return;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    fn tell(&self, kept: Option<CatchUpRetention>) {
+    fn publish_retention(&self, kept: Option<CatchUpRetention>) {
         self.kept.send_if_modified(|known| {
             let whom =
                 |kept: &Option<CatchUpRetention>| kept.as_ref().map(|kept| (kept.node_id, kept.bytes > kept.budget));
@@ -193,7 +193,7 @@ impl LogPurger {
 /// The members that answer this leader, with the last index that each is known to have.
 fn catching_up(metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<u64, u64> {
     let Some(matched) = &metrics.replication else { return BTreeMap::new() };
-    let answers = |id: u64| silence(metrics, id).is_some_and(|silence| silence < GONE);
+    let answers = |id: u64| silence(metrics, id).is_some_and(|silence| silence < MAX_SILENCE);
     let others = matched.iter().filter(|(id, _)| **id != metrics.id && answers(**id));
     others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index))).collect()
 }

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// A proposal that takes longer than this to be answered is late.
-const LATE: Duration = Duration::from_millis(500);
+const MAX_LATENCY: Duration = Duration::from_millis(500);
 /// A backlog exists once everything has been late for this long: after an election, waiting proposals are late, but
 /// soon done.
-const STANDING: Duration = Duration::from_secs(1);
+const BACKLOG_DELAY: Duration = Duration::from_secs(1);
 /// With at most this many proposals in flight, another one is always accepted: it shows whether the backlog is gone.
 const ALWAYS_ACCEPTED: usize = 64;
 
@@ -28,7 +28,7 @@ impl OverloadDetector {
     /// Records that a proposal made at `proposed` is done.
     pub(crate) fn through(&self, proposed: Instant, now: Instant) {
         let mut late_since = self.late_since.lock();
-        if now.saturating_duration_since(proposed) <= LATE {
+        if now.saturating_duration_since(proposed) <= MAX_LATENCY {
             *late_since = None;
         } else {
             late_since.get_or_insert(now);
@@ -36,9 +36,9 @@ impl OverloadDetector {
     }
 
     /// Whether there is a backlog, with this many proposals in flight.
-    pub(crate) fn stands(&self, in_flight: usize, now: Instant) -> bool {
+    pub(crate) fn has_backlog(&self, in_flight: usize, now: Instant) -> bool {
         in_flight > ALWAYS_ACCEPTED
-            && self.late_since.lock().is_some_and(|since| now.saturating_duration_since(since) > STANDING)
+            && self.late_since.lock().is_some_and(|since| now.saturating_duration_since(since) > BACKLOG_DELAY)
     }
 }
 
@@ -51,19 +51,19 @@ mod tests {
         let backlog = OverloadDetector::default();
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
-        assert!(!backlog.stands(10_000, at(0)));
+        assert!(!backlog.has_backlog(10_000, at(0)));
         // A burst after an election.
         backlog.through(at(0), at(2_000));
         backlog.through(at(100), at(2_100));
-        assert!(!backlog.stands(10_000, at(2_200)));
+        assert!(!backlog.has_backlog(10_000, at(2_200)));
         backlog.through(at(2_150), at(2_250));
-        assert!(!backlog.stands(10_000, at(9_000)), "one of them was not late");
+        assert!(!backlog.has_backlog(10_000, at(9_000)), "one of them was not late");
         // The lateness continues.
         backlog.through(at(9_000), at(9_600));
         backlog.through(at(9_900), at(10_500));
-        assert!(!backlog.stands(10_000, at(10_600)));
-        assert!(backlog.stands(10_000, at(10_601)) && !backlog.stands(ALWAYS_ACCEPTED, at(10_601)));
+        assert!(!backlog.has_backlog(10_000, at(10_600)));
+        assert!(backlog.has_backlog(10_000, at(10_601)) && !backlog.has_backlog(ALWAYS_ACCEPTED, at(10_601)));
         backlog.through(at(10_650), at(10_700));
-        assert!(!backlog.stands(10_000, at(10_700)));
+        assert!(!backlog.has_backlog(10_000, at(10_700)));
     }
 }

@@ -35,10 +35,10 @@ use crate::{Command, CommandBody, FeatureLevel, Outcome, codec, read_index};
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long a proposal waits for the end of a pause before it is rejected, to be tried again.
-const HELD_BACK: Duration = Duration::from_millis(100);
+const PAUSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a new leader may take to apply what is committed, before a proposal that depends on it is rejected, to be
 /// tried again.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The upper limit of concurrent proposals on a node.
 const MAX_IN_FLIGHT: u32 = 1 << 20;
 /// Largest command: an append must hold at least one with its envelope.
@@ -67,7 +67,7 @@ pub struct Proposer {
 }
 
 /// Why a proposal is not accepted.
-enum NoRoom {
+enum QueueFull {
     /// Proposals are held back.
     Paused,
     /// Too many are in progress.
@@ -124,14 +124,14 @@ impl Proposer {
         if let Some(refused) = self.lacks_level(body.level()).await {
             return refused;
         }
-        let permit = match self.room() {
+        let permit = match self.permit() {
             Ok(permit) => permit,
-            Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
-            Err(NoRoom::Paused) => return self.held_back().await,
+            Err(QueueFull::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(QueueFull::Paused) => return self.pause_rejection().await,
         };
         let backlog = Arc::clone(&self.backlog);
         let proposed = monotonic();
-        if backlog.stands(self.in_flight(), proposed) {
+        if backlog.has_backlog(self.in_flight(), proposed) {
             return Attempt::GivenUp(ProposeError::Overloaded);
         }
         let mut reserved = None;
@@ -145,7 +145,7 @@ impl Proposer {
             };
             if reserved.is_none() {
                 drop(permit);
-                return self.held_back().await;
+                return self.pause_rejection().await;
             }
         }
         #[cfg(feature = "mutants")]
@@ -198,10 +198,10 @@ impl Proposer {
     }
 
     /// The answer to a proposal during a pause.
-    async fn held_back(&self) -> Attempt {
+    async fn pause_rejection(&self) -> Attempt {
         let mut paused = self.paused.subscribe();
         // The leader after the pause is looked up then, here or on the node that forwarded the proposal.
-        let _ = tokio::time::timeout(HELD_BACK, paused.wait_for(|paused| !paused)).await;
+        let _ = tokio::time::timeout(PAUSE_TIMEOUT, paused.wait_for(|paused| !paused)).await;
         Attempt::Rejected(Rejection::NotLeader { leader: None })
     }
 
@@ -218,7 +218,7 @@ impl Proposer {
             let applied = self.raft.wait(None).applied_index_at_least(Some(committed), "the feature level").await;
             applied.map(drop).map_err(|error| Rejection::NotConfirmed(error.to_string()))
         };
-        match tokio::time::timeout(CATCH_UP, catching_up).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, catching_up).await {
             Ok(Ok(())) => {}
             Ok(Err(rejection)) => return Some(Attempt::Rejected(rejection)),
             Err(_) => {
@@ -242,14 +242,14 @@ impl Proposer {
     }
 
     /// Takes the permit for one more proposal.
-    fn room(&self) -> Result<OwnedSemaphorePermit, NoRoom> {
+    fn permit(&self) -> Result<OwnedSemaphorePermit, QueueFull> {
         let permit = Arc::clone(&self.in_flight).try_acquire_owned();
         // Checked after taking the permit: a pause is announced before it takes the permits, so it waits for proposals
         // that took one without seeing it.
         if *self.paused.borrow() {
-            return Err(NoRoom::Paused);
+            return Err(QueueFull::Paused);
         }
-        permit.map_err(|_| NoRoom::Full)
+        permit.map_err(|_| QueueFull::Full)
     }
 
     /// Holds back proposals and waits until none is in progress; `None` if some still are at `deadline`.
@@ -273,16 +273,16 @@ impl Proposer {
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
             return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::GivenUp(late()));
         }
-        let _permit = match self.room() {
+        let _permit = match self.permit() {
             Ok(permit) => permit,
-            Err(NoRoom::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
-            Err(NoRoom::Paused) => return Attempt::Rejected(Rejection::NotLeader { leader: None }),
+            Err(QueueFull::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(QueueFull::Paused) => return Attempt::Rejected(Rejection::NotLeader { leader: None }),
         };
         let begun = monotonic();
-        if self.backlog.stands(self.in_flight(), begun) {
+        if self.backlog.has_backlog(self.in_flight(), begun) {
             return Attempt::GivenUp(ProposeError::Overloaded);
         }
-        let deposed = self.leader.another_than(leader, &address.peer);
+        let deposed = self.leader.await_other_leader(leader, &address.peer);
         let to = (leader, address.peer.clone());
         let attempt = self.forwarder.forward(to, op_id, body, bytes, deadline, deposed).await;
         if let Attempt::Applied(_) = &attempt {
@@ -318,7 +318,7 @@ impl Proposer {
                 // A leader elected since the request was sent is asked at once.
                 Attempt::Rejected(_) => match asked {
                     Some((id, address)) => {
-                        let another = self.leader.another_than(id, &address.peer);
+                        let another = self.leader.await_other_leader(id, &address.peer);
                         let _ = tokio::time::timeout(RETRY_PAUSE, another).await;
                     }
                     None => tokio::time::sleep(RETRY_PAUSE).await,

@@ -144,7 +144,7 @@ async fn call(raft: &Raft, peers: &Peers, leader: &LeaderWatch) -> Answer {
     let payload = codec::encode(&());
     let reply = tokio::select! {
         reply = peers.call(Rpc::ReadIndex, &address.peer, id, MessageKind::ReadIndex, payload, CALL_TIMEOUT) => reply,
-        () = leader.another_than(id, &address.peer) => return Err("the leader changed".into()),
+        () = leader.await_other_leader(id, &address.peer) => return Err("the leader changed".into()),
     };
     let reply = reply.map_err(|error: CallError| error.to_string())?;
     let answer: Result<Revision, Rejection> = codec::decode(&reply).map_err(|error| error.to_string())?;

@@ -137,7 +137,7 @@ impl Replica {
             .map_err(|error| ReplicaError::Start(error.to_string()))?;
         let leader = LeaderWatch::new(raft.server_metrics());
         tokio::spawn(leader.clone().log_changes(node_id));
-        tokio::spawn(leader.clone().tell_addresses(Arc::clone(&peers)));
+        tokio::spawn(leader.clone().publish_addresses(Arc::clone(&peers)));
         let calls = Arc::clone(&peers);
         let stamps = Arc::clone(&clock);
         let known = settings.clone();
@@ -164,7 +164,7 @@ impl Replica {
             kept: keeping,
         };
         tokio::spawn(stopping.clone().run_until_cancelled_owned(keeper.run()));
-        let beating = timeouts::keep_beating(raft.clone(), leader.clone(), options.heartbeat);
+        let beating = timeouts::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat);
         tokio::spawn(stopping.clone().run_until_cancelled_owned(beating));
         let advance = WatermarkTask {
             options: options.history,
@@ -178,7 +178,7 @@ impl Replica {
         if options.graph_bytes > 0 {
             let graphs = Arc::clone(&graphs);
             let store = Arc::clone(&state) as Arc<dyn StateStore>;
-            let filling = graph_loader::keep_filled(graphs, store, wanted, stopping.clone());
+            let filling = graph_loader::fill_graphs(graphs, store, wanted, stopping.clone());
             tokio::spawn(stopping.clone().run_until_cancelled_owned(filling));
         }
         let removal = ExpirationTask {
@@ -222,17 +222,17 @@ impl Replica {
             kept,
             stopping,
         });
-        let settling = Self::keep_settled(Arc::downgrade(&replica), replica.leader.clone());
+        let settling = Self::finish_joint_changes(Arc::downgrade(&replica), replica.leader.clone());
         tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(settling));
-        let homing = Self::keep_home(Arc::downgrade(&replica), replica.leader.clone());
+        let homing = Self::run_leader_placement(Arc::downgrade(&replica), replica.leader.clone());
         tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(homing));
-        let measuring = Self::keep_measuring(Arc::downgrade(&replica), replica.leader.clone());
+        let measuring = Self::measure_round_trips(Arc::downgrade(&replica), replica.leader.clone());
         tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(measuring));
-        let placing = Self::keep_localities(Arc::downgrade(&replica), replica.leader.clone());
+        let placing = Self::replicate_localities(Arc::downgrade(&replica), replica.leader.clone());
         tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(placing));
-        replica.run_beside(Self::keep_watching_leader(Arc::downgrade(&replica), replica.leader.clone()));
+        replica.run_beside(Self::watch_leader_exit(Arc::downgrade(&replica), replica.leader.clone()));
         if !abroad {
-            replica.run_beside(Self::keep_standing_first(Arc::downgrade(&replica), replica.leader.clone()));
+            replica.run_beside(Self::run_first_candidacy(Arc::downgrade(&replica), replica.leader.clone()));
         }
         Ok(replica)
     }
@@ -376,7 +376,7 @@ impl Replica {
         let too_far = self.too_far().map(|found| WarningKind::TooFar.says(found));
         let kept = self.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
         let not_made =
-            self.snapshots.making().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
+            self.snapshots.build_status().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
         let wrong_clock = self.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
         let gone = removed.then(|| WarningKind::Removed.says(REMOVED));
         let warnings = gone.into_iter().chain(too_far).chain(kept).chain(not_made).chain(wrong_clock).collect();
@@ -513,7 +513,7 @@ async fn cover_state(
     }
     let store = Arc::clone(store);
     let snapshots = Arc::clone(snapshots);
-    blocking::aside(move || snapshots.build(&*store)).await.map_err(ReplicaError::Snapshots)?;
+    blocking::run_blocking(move || snapshots.build(&*store)).await.map_err(ReplicaError::Snapshots)?;
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_runtime::telemetry::{METRICS, MemberLabels, seconds};
 
 /// The number of remembered moments: one a second for a busy log.
-const MOST: usize = 4096;
+const MAX_SAMPLES: usize = 4096;
 
 /// The history of the end of the leader's log.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl LogEndHistory {
         if self.0.back().is_none_or(|(_, last)| *last != index) {
             self.0.push_back((now, index));
         }
-        if self.0.len() > MOST {
+        if self.0.len() > MAX_SAMPLES {
             self.0.pop_front();
         }
     }
@@ -70,6 +70,6 @@ mod tests {
         for second in 10..10_000 {
             ends.note(at(second), 100 + second);
         }
-        assert_eq!(ends.late(at(10_000), 100), Duration::from_secs(MOST as u64), "as far back as is remembered");
+        assert_eq!(ends.late(at(10_000), 100), Duration::from_secs(MAX_SAMPLES as u64), "as far back as is remembered");
     }
 }

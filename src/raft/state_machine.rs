@@ -26,7 +26,7 @@ const BATCH_TUPLES: usize = limits::IMPORT_ENTRY_TUPLES;
 
 /// Batches that take no longer than this are applied on the current thread: handing its other tasks to another thread
 /// costs as much, on each node and for each batch.
-const BRIEF: Duration = Duration::from_millis(1);
+const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 
 /// The position up to which this node has applied. Published only after the effects are visible to readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,11 +148,11 @@ impl StateMachine {
 
     fn publish(&self) {
         // Floors first: a reader at an index must find every floor that was set up to it.
-        tell(&self.floors, self.applier.floors());
+        publish_change(&self.floors, self.applier.floors());
         self.shadows.follow(self.applier.shadows());
-        tell(&self.points, self.applier.points());
-        tell(&self.suspensions, self.applier.suspensions());
-        tell(&self.settings, self.applier.settings());
+        publish_change(&self.points, self.applier.points());
+        publish_change(&self.suspensions, self.applier.suspensions());
+        publish_change(&self.settings, self.applier.settings());
         let retired = &self.applier.state().retired;
         self.retired.send_if_modified(|known| {
             let changed = **known != *retired;
@@ -183,7 +183,7 @@ impl StateMachine {
 }
 
 /// Publishes `value` to its followers, if it has changed.
-fn tell<T>(followed: &watch::Sender<Arc<T>>, value: &Arc<T>) {
+fn publish_change<T>(followed: &watch::Sender<Arc<T>>, value: &Arc<T>) {
     followed.send_if_modified(|known| {
         let changed = !Arc::ptr_eq(known, value);
         if changed {
@@ -216,7 +216,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 tuples += tuples_of(&next.0);
                 chunk.push(next);
             }
-            if self.took <= BRIEF && are_brief(chunk.iter().map(|(entry, _)| entry)) {
+            if self.took <= MAX_INLINE_TIME && are_brief(chunk.iter().map(|(entry, _)| entry)) {
                 self.apply_chunk(chunk)?;
             } else {
                 blocking::run(|| self.apply_chunk(chunk))?;
@@ -239,7 +239,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let files = snapshots.adopt(kept, snapshot)?;
             store.install(files.path()).map_err(io::Error::other)
         };
-        blocking::aside(install).await?;
+        blocking::run_blocking(install).await?;
         self.applier.reload().map_err(io::Error::other)?;
         let installed = self.applier.state().last;
         if installed != meta.last_log_id {
@@ -272,15 +272,15 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let store = Arc::clone(&self.store);
         let snapshots = Arc::clone(&self.snapshots);
-        match blocking::aside(move || snapshots.build_in_room(&*store)).await {
+        match blocking::run_blocking(move || snapshots.build_within_disk_space(&*store)).await {
             Ok(snapshot) => {
-                self.snapshots.making().succeeded();
+                self.snapshots.build_status().succeeded();
                 log_info!(last = ?snapshot.meta.last_log_id, "built a snapshot");
                 Ok(snapshot)
             }
             Err(error) if is_damage(&error) => Err(error),
             Err(error) => {
-                self.snapshots.making().failed(&error);
+                self.snapshots.build_status().failed(&error);
                 // An error would end the replica. Returning the existing snapshot changes nothing, and neither does an
                 // empty one if there is none.
                 let nothing = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotFiles::none() };
@@ -328,7 +328,7 @@ pub(crate) fn tuples_of(entry: &Entry) -> usize {
 pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
     match body {
         CommandBody::WriteTuples(write) => {
-            let named = write.preconditions.iter().all(|condition| names_one(&condition.filter));
+            let named = write.preconditions.iter().all(|condition| is_exact_filter(&condition.filter));
             named.then(|| write.updates.len() + write.preconditions.len())
         }
         CommandBody::RemoveExpired(remove) => Some(remove.keys.len()),
@@ -359,7 +359,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
 }
 
 /// Whether at most one tuple can match.
-fn names_one(filter: &TupleFilter) -> bool {
+fn is_exact_filter(filter: &TupleFilter) -> bool {
     let resource = filter.resource_type.is_some() && filter.resource_id.is_some() && filter.relation.is_some();
     resource
         && filter.subject.as_ref().is_some_and(|subject| {

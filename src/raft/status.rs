@@ -175,12 +175,12 @@ pub struct MemberReport {
 }
 
 impl Replica {
-    /// Asks all other members at once for their reports, for `patience` at most.
-    pub async fn ask_members(&self, patience: Duration) -> Vec<MemberReport> {
+    /// Asks all other members at once for their reports, for `timeout` at most.
+    pub async fn ask_members(&self, timeout: Duration) -> Vec<MemberReport> {
         let me = self.node_id();
         let others = self.status().members.into_iter().filter(|member| member.node_id != me);
         let asked = others.map(|member| async move {
-            let said = self.peers().ask_status(&member.address.peer, member.node_id, patience).await;
+            let said = self.peers().ask_status(&member.address.peer, member.node_id, timeout).await;
             MemberReport { node_id: member.node_id, report: said.map_err(|error| error.to_string()) }
         });
         join_all(asked).await

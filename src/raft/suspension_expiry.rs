@@ -16,7 +16,7 @@ use crate::propose::{Attempt, Proposer};
 use crate::{ChangeSuspensions, CommandBody};
 
 /// The time between two looks at the clocks, while a suspension has an end.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for one proposal: a leader without a majority must not accumulate them.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,6 +39,6 @@ pub(crate) async fn run(
                 other => log_debug!(?other, "suspensions whose time is over have not ended yet"),
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

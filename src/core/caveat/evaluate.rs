@@ -258,8 +258,8 @@ impl<'a> Evaluator<'a> {
         self.spend(key.weight())?;
         match operand {
             Value::Optional(None) => Ok(Value::Optional(None)),
-            Value::Optional(Some(held)) => perhaps(&held, key),
-            operand if optional => perhaps(&operand, key),
+            Value::Optional(Some(held)) => optional_element(&held, key),
+            operand if optional => optional_element(&operand, key),
             operand => match element(&operand, key)? {
                 Some(found) => Ok(found.clone()),
                 None => {
@@ -378,7 +378,7 @@ fn element<'v>(operand: &'v Value, key: &Value) -> Result<Option<&'v Value>, Sto
 }
 
 /// The element that `key` finds, as an optional. It is empty, not an error, if the operand cannot have elements.
-fn perhaps(operand: &Value, key: &Value) -> EvaluationResult {
+fn optional_element(operand: &Value, key: &Value) -> EvaluationResult {
     let found = match operand {
         Value::Map(_) | Value::List(_) => element(operand, key)?,
         _ => None,

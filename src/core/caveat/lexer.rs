@@ -74,12 +74,12 @@ fn token(rest: &str, first: char) -> Result<(Token, usize), String> {
     }
     match MARKS.into_iter().find(|mark| rest.starts_with(mark)) {
         Some(mark) => Ok((Token::Mark(mark), mark.len())),
-        None => Err(format!("unexpected character {first:?}{}", meant(first))),
+        None => Err(format!("unexpected character {first:?}{}", replacement_hint(first))),
     }
 }
 
 /// What to write instead of a character that means something in other languages.
-fn meant(character: char) -> &'static str {
+fn replacement_hint(character: char) -> &'static str {
     match character {
         '=' => ": write == to compare",
         '&' => ": write &&",

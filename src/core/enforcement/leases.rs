@@ -107,7 +107,7 @@ impl LeaseTable {
             return PointReadiness::Decides;
         }
         // A point that is not in this table yet may have renewed its lease just now.
-        let left = known.map_or(patience(point.lease), |known| left(known, point.lease, now));
+        let left = known.map_or(max_lease_remainder(point.lease), |known| left(known, point.lease, now));
         if left.is_zero() || !SafetyRule::AwaitSilent.holds() {
             PointReadiness::Silent
         } else {
@@ -145,12 +145,12 @@ impl LeaseTable {
 }
 
 /// How long a point can hold the lease of a renewal that arrived just now.
-fn patience(lease: Duration) -> Duration {
+fn max_lease_remainder(lease: Duration) -> Duration {
     if SafetyRule::WaitLonger.holds() { lease + lease * DRIFT_PERCENT / 100 } else { lease }
 }
 
 fn left(known: &PointLease, lease: Duration, now: Duration) -> Duration {
-    known.renewed.map_or(Duration::ZERO, |renewed| (renewed + patience(lease)).saturating_sub(now))
+    known.renewed.map_or(Duration::ZERO, |renewed| (renewed + max_lease_remainder(lease)).saturating_sub(now))
 }
 
 #[cfg(test)]

@@ -223,7 +223,7 @@ macro_rules! in_languages {
                 }
             }
 
-            /// Parses a name for a store whose language only its nodes know: they judge the name later. If no language
+            /// Parses a name for a store whose language only its nodes know: they validate the name later. If no language
             /// has such names, the error is that of OpenFGA's rules, which hold in every store.
             pub fn of_any(text: &str) -> Result<Self, NameError> {
                 Self::new(text).or_else(|_| Self::of(Language::Openfga, text))
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_judged_by_the_language_of_its_store() {
+    fn a_name_is_validated_by_the_language_of_its_store() {
         for name in ["anne@example.com", "Zoë", "a", "x".repeat(1024).as_str()] {
             assert_eq!(ObjectId::of(Language::Openfga, name).unwrap().as_str(), name);
         }

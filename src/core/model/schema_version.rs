@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_is_judged_for_whom_or_what_the_rollout_says() {
+    fn a_check_is_evaluated_for_whom_or_what_the_rollout_says() {
         let [by_subject, by_resource] = [RolloutBy::Subject, RolloutBy::Resource].map(|by| rollout(by, "50%"));
         let one = |wanted| (0..).map(|n| object(&format!("user:{n}"))).find(|it| by_subject.has(it) == wanted).unwrap();
         let inside = one(true);

@@ -1,6 +1,6 @@
 //! Suspended subjects: every question about one is denied, whatever relationships say.
 //!
-//! Only the subject of a question is judged. Relationships are never filtered: without the one that bans it, a suspended
+//! Only the subject of a question is compared with the suspensions. Relationships are never filtered: without the one that bans it, a suspended
 //! subject would get what `viewer - banned` gives to `user:*`.
 
 use std::fmt;

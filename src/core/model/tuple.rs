@@ -108,7 +108,7 @@ pub enum UpdateKind {
     /// Remove; nothing happens when it does not exist.
     Delete,
     /// [`UpdateKind::Create`] for the one value of an attribute: also removes the other tuples of its resource and
-    /// relation. Only in the log, where the node that judged the write puts it; watchers see what it did.
+    /// relation. Only in the log, where the node that validated the write puts it; watchers see what it did.
     CreateValue,
     /// The same for [`UpdateKind::Touch`].
     TouchValue,

@@ -85,8 +85,8 @@ fn position(text: &str, offset: usize) -> Position {
 
 /// Cuts the client's own text to a length that a person would read.
 fn shortened(mut text: String) -> String {
-    const MOST: usize = 1000;
-    if let Some((end, _)) = text.char_indices().nth(MOST) {
+    const MAX_BYTES: usize = 1000;
+    if let Some((end, _)) = text.char_indices().nth(MAX_BYTES) {
         text.truncate(end);
         text.push('…');
     }

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn tuples_are_judged_like_spicedb_judges_them() {
+    fn tuples_are_validated_like_spicedb_validates_them() {
         use ErrorCode::{
             CannotUpdatePermission, InvalidArgument, InvalidSubjectType, UnknownDefinition, UnknownRelation,
         };

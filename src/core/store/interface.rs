@@ -435,16 +435,16 @@ pub trait StateBatch: ModelBatch {
     /// The same, with the revision that wrote them.
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError>;
 
-    /// What the ledger has under `key`, this batch's writes included.
+    /// What the key-value table has under `key`, this batch's writes included.
     fn ledger(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Reads ledger keys ahead, all at once, which costs less than one by one. Changes no answer.
+    /// Reads key-value table keys ahead, all at once, which costs less than one by one. Changes no answer.
     fn fetch_ledger(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
         let _ = (store, keys);
         Ok(())
     }
 
-    /// Stores `value` under `key` in the ledger; `None` deletes the key.
+    /// Stores `value` under `key` in the key-value table; `None` deletes the key.
     fn put_ledger(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError>;
 
     /// Reads tuples ahead of their look-ups, all at once, which costs less than one by one. Changes no answer.
@@ -590,7 +590,7 @@ pub struct Footprint {
     pub graph_relationships: u64,
 }
 
-// The ledger of a store: keys and values that commands keep beside the tuples. Unlike tuples, it has the latest state
+// The key-value table of a store: keys and values that commands keep beside the tuples. Unlike tuples, it has the latest state
 // only.
 
 /// A visitor of keys and their values.

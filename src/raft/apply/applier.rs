@@ -343,7 +343,7 @@ impl<S: StateStore> Applier<S> {
             }
             CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
             CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),
-            CommandBody::JudgedChange(judged) => tuples::judged(store, batch, context, judged),
+            CommandBody::JudgedChange(change) => tuples::apply_prescanned(store, batch, context, change),
             CommandBody::CreateStore(create) => stores::create(store, batch, context, create, ""),
             CommandBody::DeleteStore(delete) => {
                 let Self { floors, shadows, points, sources, suspensions, .. } = self;

@@ -1,6 +1,6 @@
 //! What apply keeps of each write, from [`FeatureLevel::PROVENANCE`] on, and how it takes a write back.
 //!
-//! The ledger of the default store has the times that no changelog has:
+//! The key-value table of the default store has the times that no changelog has:
 //!
 //! ```text
 //! w                            the entry after which every change has its time, and its own time
@@ -30,8 +30,8 @@ pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -
 }
 
 /// The entry after which the changes of all stores have their times, and its own time; `None` below that level.
-pub fn timed_since(ledger: &dyn KeyValues) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
-    let Some(record) = ledger.kept_under(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
+pub fn timed_since(key_values: &dyn KeyValues) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
+    let Some(record) = key_values.kept_under(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
     codec::decode(&record).map(Some).map_err(|e| StoreError::Corrupt { place: "times of writes", what: e.to_string() })
 }
 
@@ -43,12 +43,12 @@ pub(super) fn note_time<B: StateBatch>(batch: &mut B, context: CommandContext<'_
 
 /// The latest of those commands that `is_wanted`, by its index and time.
 pub fn last_noted(
-    ledger: &dyn KeyValues,
+    key_values: &dyn KeyValues,
     is_wanted: impl Fn(Revision, TimestampMs) -> bool,
 ) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
     let number = |bytes: Option<&[u8]>| Some(!u64::from_be_bytes(bytes?.try_into().ok()?));
     let mut found = None;
-    ledger.kept(StoreId::DEFAULT, &[TIMES, 0], &[TIMES + 1], &mut |key, _| {
+    key_values.kept(StoreId::DEFAULT, &[TIMES, 0], &[TIMES + 1], &mut |key, _| {
         let noted = number(key.get(9..)).map(Revision::new).zip(number(key.get(1..9)).map(TimestampMs));
         found = noted.filter(|(at, time)| is_wanted(*at, *time));
         if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -65,7 +65,7 @@ impl CommandContext<'_> {
         ChangeRecord { op_id, updates, schema_changed: false, metadata_json, time, author }
     }
 
-    /// The changelog record of the command, which changes what judges questions.
+    /// The changelog record of the command, which changes how checks are answered.
     pub(super) fn schema_change(self, metadata_json: String) -> ChangeRecord {
         ChangeRecord { schema_changed: true, ..self.change(Vec::new(), metadata_json) }
     }

@@ -53,7 +53,7 @@ fn write_model<B: StateBatch>(
     Ok(Outcome::Done)
 }
 
-/// Judges the whole write before it writes anything. No tuple occurs twice in it. The tuples to write may have times of
+/// Validates the whole write before it writes anything. No tuple occurs twice in it. The tuples to write may have times of
 /// their own, which are those of an earlier system, and never in the future.
 fn write_tuples<B: StateBatch>(
     batch: &mut B,

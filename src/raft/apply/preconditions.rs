@@ -1,4 +1,4 @@
-//! The conditions under which a command is refused, judged on the state right before it.
+//! The conditions under which a command is refused, evaluated on the state right before it.
 //!
 //! `now` is the cluster's time, including the command's own: tuples that have expired by then match no condition, and
 //! may be orphaned. From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored everywhere; below that level, a
@@ -102,7 +102,7 @@ pub(super) struct DeletionBatch {
 ///
 /// Expired tuples that match the filter are removed too. Their number is limited. A deletion that may stop early stops
 /// at that limit and reports that more may match; the next deletion continues.
-pub(super) fn deletions_of_the_living(
+pub(super) fn unexpired_deletions(
     view: &dyn ReadView,
     delete: &DeleteTuples,
     now: TimestampMs,
@@ -165,7 +165,7 @@ pub(super) fn step(
     Ok((DeletionBatch { tuples, count, partial: last.is_some() }, last))
 }
 
-/// The counterpart of [`deletions_of_the_living`] below [`FeatureLevel::EXPIRATION`].
+/// The counterpart of [`unexpired_deletions`] below [`FeatureLevel::EXPIRATION`].
 ///
 /// Only tuples that have not expired count against the limit, and they are removed first: they still have a meaning,
 /// which is what a refusal protects and what the caller wants removed. Expired tuples fill the rest.

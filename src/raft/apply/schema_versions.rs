@@ -1,6 +1,6 @@
 //! Changes to the schema versions that a store has beside the active one.
 //!
-//! A version that is being rolled out was judged when the rollout began. Since then every write is valid under both
+//! A version that is being rolled out was validated when the rollout began. Since then every write is valid under both
 //! versions: so it can be put in force, or withdrawn, whatever was written.
 
 use quorate_core::model::{
@@ -24,7 +24,7 @@ pub(super) fn change<S: StateStore>(
     let at = context.at;
     let mut releases = batch.releases(id)?.as_deref().cloned().unwrap_or_default();
     let mut outcome = Outcome::Done;
-    let judges_otherwise = match change {
+    let changes_answers = match change {
         ReleaseChange::Keep { text } | ReleaseChange::KeepOnce { text, .. } => {
             let hash = text_hash(text);
             if let Some(kept) = releases.kept.iter().find(|kept| kept.hash == hash) {
@@ -65,7 +65,7 @@ pub(super) fn change<S: StateStore>(
             false
         }
         ReleaseChange::StartRollout(start) => {
-            if let Some(refusal) = judge_start(store, batch, id, &releases, context, start)? {
+            if let Some(refusal) = check_start(store, batch, id, &releases, context, start)? {
                 return Ok(Outcome::Refused(refusal));
             }
             let StartRollout { version, by, share, .. } = *start;
@@ -104,7 +104,7 @@ pub(super) fn change<S: StateStore>(
         }
     };
     batch.put_releases(id, at, &releases)?;
-    if judges_otherwise {
+    if changes_answers {
         // Caches of answers must be notified.
         batch.put_change(id, at, &context.schema_change(String::new()))?;
     }
@@ -147,7 +147,7 @@ fn keep<B: StateBatch>(
 }
 
 /// Whether a version can begin to validate writes.
-fn judge_start<S: StateStore>(
+fn check_start<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
     id: StoreId,

@@ -1,4 +1,4 @@
-//! The suspensions of all stores. All are in memory; each is also a record in the ledger of the default store, which
+//! The suspensions of all stores. All are in memory; each is also a record in the key-value table of the default store, which
 //! always exists.
 //!
 //! ```text
@@ -20,7 +20,7 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError};
 use super::applier::CommandContext;
 use crate::{ChangeSuspensions, Outcome, Refusal, SuspensionChange, codec};
 
-const LEDGER: StoreId = StoreId::DEFAULT;
+const KEY_VALUE_STORE: StoreId = StoreId::DEFAULT;
 const PREFIX: u8 = b'x';
 /// The last part of the limit, which only operators can use: the leavers of a directory must leave room for an incident.
 const RESERVED: usize = 1_000;
@@ -35,7 +35,7 @@ fn key(Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
 pub(crate) fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreError> {
     let mut history = SuspensionHistory::default();
     let mut read = Ok(());
-    store.kept(LEDGER, &[PREFIX], &[PREFIX + 1], &mut |key, value| {
+    store.kept(KEY_VALUE_STORE, &[PREFIX], &[PREFIX + 1], &mut |key, value| {
         read = match key {
             [PREFIX] => codec::decode(value).map(|first| history.complete_from = first),
             _ => codec::decode(value).map(|suspension| history.insert(suspension)),
@@ -110,7 +110,7 @@ pub(super) fn forget_ended<B: StateBatch>(
     if history.complete_from == before {
         return Ok(());
     }
-    batch.put_ledger(LEDGER, &[PREFIX], Some(&codec::encode(&history.complete_from)))
+    batch.put_ledger(KEY_VALUE_STORE, &[PREFIX], Some(&codec::encode(&history.complete_from)))
 }
 
 /// Removes the suspensions of a store that is deleted.
@@ -125,12 +125,12 @@ pub(super) fn forget<B: StateBatch>(
 }
 
 fn put<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, new: Suspension) -> Result<(), StoreError> {
-    batch.put_ledger(LEDGER, &key(&new), Some(&codec::encode(&new)))?;
+    batch.put_ledger(KEY_VALUE_STORE, &key(&new), Some(&codec::encode(&new)))?;
     history.insert(new);
     Ok(())
 }
 
 fn delete<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, gone: &Suspension) -> Result<(), StoreError> {
     history.remove(gone);
-    batch.put_ledger(LEDGER, &key(gone), None)
+    batch.put_ledger(KEY_VALUE_STORE, &key(gone), None)
 }

@@ -91,12 +91,17 @@ fn delete(resource: u8, limit: u64, allow_partial: bool) -> CommandBody {
     })
 }
 
-/// A change that was judged on an empty state, so that apply checks everything itself.
+/// A change that was validated on an empty state, so that apply checks everything itself.
 fn schema(replaces: Option<u64>, orphan_guards: Vec<TupleFilter>) -> CommandBody {
-    judged(0, 0, replaces, orphan_guards)
+    schema_validated_at(0, 0, replaces, orphan_guards)
 }
 
-fn judged(at: u64, expired_by: u64, replaces: Option<u64>, orphan_guards: Vec<TupleFilter>) -> CommandBody {
+fn schema_validated_at(
+    at: u64,
+    expired_by: u64,
+    replaces: Option<u64>,
+    orphan_guards: Vec<TupleFilter>,
+) -> CommandBody {
     let replaces = replaces.map(Revision::new);
     let text = "definition user {}".to_owned();
     let judged_at = Revision::new(at);
@@ -125,7 +130,7 @@ struct Dump {
     settings: Option<Vec<u8>>,
     shadows: Option<Vec<u8>>,
     sources: Option<Vec<u8>>,
-    ledger: Vec<(Vec<u8>, Vec<u8>)>,
+    key_values: Vec<(Vec<u8>, Vec<u8>)>,
     points: (Option<Vec<u8>>, Option<Vec<u8>>),
     stores: (Option<Vec<u8>>, Vec<StoreRecord>),
     models: Vec<StoredModel>,
@@ -163,9 +168,9 @@ fn dump<S: StateStore>(store: &S) -> Dump {
         requests.push((key, record));
     }
     let floors = FloorTable::read(store).unwrap();
-    let mut ledger = Vec::new();
+    let mut key_values = Vec::new();
     let take = &mut |key: &[u8], value: &[u8]| {
-        ledger.push((key.to_vec(), value.to_vec()));
+        key_values.push((key.to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     };
     store.kept(STORE, &[], &[u8::MAX], take).unwrap();
@@ -180,7 +185,7 @@ fn dump<S: StateStore>(store: &S) -> Dump {
         settings: store.meta(MetaKey::Settings).unwrap(),
         shadows: store.meta(MetaKey::Shadows).unwrap(),
         sources: store.meta(MetaKey::Sources).unwrap(),
-        ledger,
+        key_values,
         points: (store.meta(MetaKey::Points).unwrap(), store.meta(MetaKey::UnawaitedPoints).unwrap()),
         stores: (store.meta(MetaKey::Stores).unwrap(), store.list_stores(None, usize::MAX).unwrap()),
         models: view.metadata().models().list(Revision::new(u64::MAX), usize::MAX).unwrap(),
@@ -378,7 +383,7 @@ fn deletion_by_filter_keeps_its_limit() {
 }
 
 #[test]
-fn a_schema_replaces_only_the_one_it_was_judged_against_and_orphans_nothing() {
+fn a_schema_replaces_only_the_one_it_was_validated_against_and_orphans_nothing() {
     let outcomes = outcomes(vec![
         schema(None, vec![]),
         schema(None, vec![]),
@@ -397,7 +402,7 @@ fn a_schema_replaces_only_the_one_it_was_judged_against_and_orphans_nothing() {
 }
 
 #[test]
-fn of_the_data_apply_looks_only_at_what_came_after_the_judgement() {
+fn of_the_data_apply_looks_only_at_what_came_after_the_validation() {
     use UpdateKind::{Delete, Touch};
     let guards = || vec![on_document(2), on_document(1)];
     let outcomes = outcomes(vec![
@@ -405,13 +410,13 @@ fn of_the_data_apply_looks_only_at_what_came_after_the_judgement() {
         write(1, vec![], vec![(Touch, key(1, 1)), (Touch, key(2, 1)), (Touch, key(3, 1))]),
         write(1, vec![], vec![(Delete, key(2, 1))]),
         // Written and deleted again since: no conflict. Earlier tuples are for the proposer to check.
-        judged(2, 0, Some(1), guards()),
+        schema_validated_at(2, 0, Some(1), guards()),
         write(4, vec![], vec![(Touch, key(1, 2)), (Touch, key(2, 2)), (Touch, key(3, 2))]),
-        judged(4, 0, Some(4), guards()),
+        schema_validated_at(4, 0, Some(4), guards()),
         // A check of a future state, and one that is valid only at a later time.
-        judged(7, 0, Some(4), guards()),
-        judged(7, 9999, Some(4), guards()),
-        judged(8, 0, Some(4), guards()),
+        schema_validated_at(7, 0, Some(4), guards()),
+        schema_validated_at(7, 9999, Some(4), guards()),
+        schema_validated_at(8, 0, Some(4), guards()),
     ]);
     let refused = |r| Outcome::Refused(r);
     let outdated = Outcome::Refused(Refusal::JudgementOutdated);

@@ -135,7 +135,7 @@ pub(super) fn delete<S: StateStore>(
             (count <= delete.limit).then_some(DeletionBatch { tuples, count, partial: false })
         }
         None if context.level < FeatureLevel::EXPIRATION => preconditions::deletions(&*view, delete, context.now)?,
-        None => preconditions::deletions_of_the_living(&*view, delete, context.now)?,
+        None => preconditions::unexpired_deletions(&*view, delete, context.now)?,
     };
     let Some(DeletionBatch { tuples, count, partial }) = taken else {
         return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
@@ -174,17 +174,17 @@ pub(super) fn delete_step<S: StateStore>(
 }
 
 /// Applies a change, using the known matches of its wide filters.
-pub(super) fn judged<S: StateStore>(
+pub(super) fn apply_prescanned<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
     context: CommandContext<'_>,
-    judged: &PrescannedChange,
+    prescanned: &PrescannedChange,
 ) -> Result<Outcome, StoreError> {
-    let view = before(store, judged.change.store())?;
-    let Some(since) = PrescanDelta::read(store, &*view, judged, context.level)? else {
+    let view = before(store, prescanned.change.store())?;
+    let Some(since) = PrescanDelta::read(store, &*view, prescanned, context.level)? else {
         return Ok(Outcome::Refused(Refusal::JudgementOutdated));
     };
-    match &judged.change {
+    match &prescanned.change {
         TupleChange::Write(change) => write(store, batch, context, change, Some(&since)),
         TupleChange::Delete(change) => delete(store, batch, context, change, Some(&since)),
         TupleChange::DeleteStep(change) => delete_step(store, batch, context, change, Some(&since)),
@@ -247,7 +247,7 @@ pub(super) fn write_schema<S: StateStore>(
         return Ok(Outcome::Refused(refusal));
     }
     // Proposers see a rollout and do not get here, unless it begins in the meantime; and that changes what the schema
-    // was judged against.
+    // was validated against.
     if let Some(rollout) = batch.releases(write.store)?.and_then(|releases| releases.rollout) {
         return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));
     }

@@ -117,7 +117,7 @@ impl CommandBody {
             Self::ChangeCounter(change) => Some(change.store),
             Self::SetFloors(set) => Some(set.store),
             Self::RemoveExpired(remove) => Some(remove.store),
-            Self::JudgedChange(judged) => Some(judged.change.store()),
+            Self::JudgedChange(prescanned) => Some(prescanned.change.store()),
             Self::SetShadow(set) => Some(set.store),
             Self::ChangeReleases(change) => Some(change.store),
             Self::Ingest(ingest) => Some(ingest.store),
@@ -220,7 +220,7 @@ pub struct WriteTuples {
     pub store: StoreId,
     /// The schema that the updates were validated against; apply refuses when another is in force.
     pub schema_revision: Revision,
-    /// Judged on the state before the updates.
+    /// Validated on the state before the updates.
     pub preconditions: Vec<Precondition>,
     /// In the order of the request, no tuple twice.
     pub updates: Vec<TupleUpdate>,
@@ -243,7 +243,7 @@ impl WriteTuples {
 pub struct DeleteTuples {
     /// The store to change.
     pub store: StoreId,
-    /// Judged on the state before the removal.
+    /// Validated on the state before the removal.
     pub preconditions: Vec<Precondition>,
     /// What to remove.
     pub filter: TupleFilter,
@@ -282,7 +282,7 @@ pub struct DeleteStep {
 pub struct WriteSchema {
     /// The store to change.
     pub store: StoreId,
-    /// The schema that the change was judged against; `None` for none. Apply refuses when another is in force.
+    /// The schema that the change was validated against; `None` for none. Apply refuses when another is in force.
     pub replaces: Option<Revision>,
     /// Filters that must match nothing, since their tuples would be orphaned. Expired tuples do not count.
     pub orphan_guards: Vec<TupleFilter>,
@@ -459,7 +459,7 @@ pub enum Refusal {
         /// The current version.
         current: Revision,
     },
-    /// What was found when the change was judged no longer decides it. Judge again.
+    /// What was found when the change was validated no longer decides it. Validate again.
     JudgementOutdated,
     /// The idempotency key was used for another request.
     KeyReused,

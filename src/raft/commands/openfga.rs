@@ -61,7 +61,7 @@ pub struct WriteModel {
 pub struct OpenfgaWrite {
     /// The store to change.
     pub store: StoreId,
-    /// The latest model, if the tuples were judged by it; apply refuses if there is a later one.
+    /// The latest model, if the tuples were validated by it; apply refuses if there is a later one.
     pub latest: Option<Revision>,
     /// What to delete.
     pub deletes: Vec<TupleKey>,
@@ -134,7 +134,7 @@ impl OpenfgaChange {
 /// Why such a change is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpenfgaRefusal {
-    /// There is a later model than the one that the tuples were judged by. Judge again.
+    /// There is a later model than the one that the tuples were validated by. Validate again.
     Outdated {
         /// The entry that wrote it.
         current: Option<Revision>,

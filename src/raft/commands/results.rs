@@ -87,7 +87,7 @@ pub enum WriteRefusal {
         /// The tuple.
         key: TupleKey,
     },
-    /// The matches of its wide filters have changed too much since it was judged. Judge again.
+    /// The matches of its wide filters have changed too much since it was validated. Validate again.
     Outdated,
     /// A source owns a relation that it would write in.
     Owned {
@@ -159,7 +159,7 @@ pub enum DeleteRefusal {
         /// The limit.
         limit: u64,
     },
-    /// The matches of its wide filters have changed too much since it was judged. Judge again.
+    /// The matches of its wide filters have changed too much since it was validated. Validate again.
     Outdated,
     /// A source owns the relation of some of the matching tuples.
     Owned {
@@ -209,7 +209,7 @@ impl Proposal for Deletion {
 /// Why a schema is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaRefusal {
-    /// The schema or the data is not what it was judged against. Judge again.
+    /// The schema or the data is not what it was validated against. Validate again.
     Outdated,
     /// The schema would orphan a tuple.
     WouldOrphan {
@@ -233,7 +233,7 @@ impl Proposal for WriteSchema {
     fn read(outcome: &Outcome) -> Option<Result<(), SchemaRefusal>> {
         match outcome {
             Outcome::Done => Some(Ok(())),
-            // Judging again finds the rollout.
+            // Validating again finds the rollout.
             Outcome::Refused(
                 Refusal::SchemaChanged { .. } | Refusal::JudgementOutdated | Refusal::RolloutUnderWay { .. },
             ) => Some(Err(SchemaRefusal::Outdated)),

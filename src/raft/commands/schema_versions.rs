@@ -39,11 +39,11 @@ pub enum ReleaseChange {
     },
     /// Begin to roll out a version.
     StartRollout(StartRollout),
-    /// Change the share that the version judges.
+    /// Change the share of checks that the version answers.
     StepRollout {
         /// The version that is being rolled out.
         version: SchemaVersionId,
-        /// The share that it judges from now on.
+        /// The share of checks that the version answers from now on.
         share: RolloutShare,
     },
     /// Activate the version for everything.
@@ -77,7 +77,7 @@ impl ReleaseChange {
     }
 }
 
-/// The start of a rollout. The version is judged as if it replaced the active schema, so that no check remains when
+/// The start of a rollout. The version is validated as if it replaced the active schema, so that no check remains when
 /// it does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartRollout {
@@ -85,9 +85,9 @@ pub struct StartRollout {
     pub version: SchemaVersionId,
     /// How checks are divided between the versions.
     pub by: RolloutBy,
-    /// The share that it judges.
+    /// The share of checks that the version answers.
     pub share: RolloutShare,
-    /// The schema that validated relationships when this change was judged; apply refuses if that has changed.
+    /// The schema that validated relationships when this change was validated; apply refuses if that has changed.
     pub replaces: Option<Revision>,
     /// See [`WriteSchema`](crate::WriteSchema).
     pub orphan_guards: Vec<TupleFilter>,
@@ -114,7 +114,7 @@ pub enum ReleaseRefusal {
     },
     /// That version is not being rolled out.
     NoRollout,
-    /// The schema or the data is not what it was judged against. Judge again.
+    /// The schema or the data is not what it was validated against. Validate again.
     Outdated,
     /// A tuple would be orphaned.
     WouldOrphan {

@@ -21,11 +21,11 @@ use crate::network::RoundTrips;
 use crate::replica::Replica;
 
 /// Interval of the measurements, after the first ones.
-const MEASURE_EVERY: Duration = Duration::from_secs(10);
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of the first measurements, some of which open connections.
-const AT_FIRST: Duration = Duration::from_secs(1);
+const INITIAL_MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of first measurements.
-const FIRST_ONES: u32 = 6;
+const INITIAL_MEASUREMENTS: u32 = 6;
 /// Time limit for a member to answer.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -55,7 +55,12 @@ pub(crate) struct ExcessiveLatency {
 }
 
 /// Checks whether `me` could lead `voters`. A voter that does not answer at all is not counted as distant.
-fn judge(me: u64, voters: &BTreeSet<u64>, round_trips: &RoundTrips, limit: Duration) -> Option<ExcessiveLatency> {
+fn excessive_latency(
+    me: u64,
+    voters: &BTreeSet<u64>,
+    round_trips: &RoundTrips,
+    limit: Duration,
+) -> Option<ExcessiveLatency> {
     let late = round_trips.iter().filter(|(id, time)| **id != me && voters.contains(*id) && **time >= limit);
     let late: RoundTrips = late.map(|(id, time)| (*id, *time)).collect();
     let in_time = voters.len() - late.len();
@@ -86,12 +91,14 @@ impl Replica {
         let voters: BTreeSet<u64> = self.leader().voters().into_iter().flatten().collect();
         let me = self.node_id();
         let concerned = voters.contains(&me);
-        concerned.then(|| judge(me, &voters, &self.peers().round_trips(), limit(self.raft().config()))).flatten()
+        concerned
+            .then(|| excessive_latency(me, &voters, &self.peers().round_trips(), limit(self.raft().config())))
+            .flatten()
     }
 
     /// Measures the round-trip times to the other members, for as long as the replica lives. Logs why this node could
     /// not lead, and that its clock is wrong.
-    pub(crate) async fn keep_measuring(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn measure_round_trips(replica: Weak<Self>, mut leader: LeaderWatch) {
         let mut told = None;
         let mut measured = 0;
         let mut members = Vec::new();
@@ -109,7 +116,7 @@ impl Replica {
             doubted = wrong_clock.is_some();
             let found = now.too_far();
             measured += 1;
-            if measured >= FIRST_ONES && found.as_ref().map(|found| found.voters.len()) != told {
+            if measured >= INITIAL_MEASUREMENTS && found.as_ref().map(|found| found.voters.len()) != told {
                 told = found.as_ref().map(|found| found.voters.len());
                 match found {
                     Some(found) => log_warn!("{found}"),
@@ -117,7 +124,8 @@ impl Replica {
                 }
             }
             drop(now);
-            let pause = if measured < FIRST_ONES { AT_FIRST } else { MEASURE_EVERY };
+            let pause =
+                if measured < INITIAL_MEASUREMENTS { INITIAL_MEASUREMENT_INTERVAL } else { MEASUREMENT_INTERVAL };
             if tokio::time::timeout(pause, leader.changed()).await == Ok(false) {
                 return;
             }
@@ -148,7 +156,7 @@ fn first(voters: impl IntoIterator<Item = u64>, leader: u64, may_lead: impl Fn(u
 impl Replica {
     /// The time at which this node stands first, if nothing is heard from the leader until then; and the pause between
     /// two attempts. `None` if another node stands first.
-    fn first_turn(&self) -> Option<(Instant, Duration)> {
+    fn first_candidacy(&self) -> Option<(Instant, Duration)> {
         let (leader, _) = self.leader().current()?;
         let voters = self.leader().voters().into_iter().flatten();
         let settings = self.settings();
@@ -165,11 +173,11 @@ impl Replica {
     }
 
     /// Stands for election first when it is this node's part, for as long as the replica lives.
-    pub(crate) async fn keep_standing_first(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn run_first_candidacy(replica: Weak<Self>, mut leader: LeaderWatch) {
         let mut attempts = 0;
         loop {
             let Some(now) = replica.upgrade() else { return };
-            let turn = now.first_turn();
+            let turn = now.first_candidacy();
             let raft = now.raft().clone();
             drop(now);
             let wait = match turn {
@@ -245,7 +253,7 @@ mod tests {
         ] {
             let known = (2..).zip(away).filter(|(_, time)| **time > 0);
             let known = known.map(|(id, time)| (id, Duration::from_millis(*time))).collect();
-            let found = judge(1, &voters(count), &known, limit);
+            let found = excessive_latency(1, &voters(count), &known, limit);
             assert_eq!(found.as_ref().map_or(0, |found| found.voters.len()), late, "{away:?}");
             assert_eq!(found.is_some_and(|found| found.fatal), fatal, "{away:?}");
         }
@@ -254,8 +262,8 @@ mod tests {
     #[test]
     fn it_says_who_is_too_far_and_what_to_set() {
         let known = [(2, 410), (3, 20), (4, 350)].map(|(id, ms)| (id, Duration::from_millis(ms))).into();
-        let found =
-            judge(1, &BTreeSet::from([1, 2, 3, 4]), &known, Duration::from_millis(316)).expect("two are too far");
+        let found = excessive_latency(1, &BTreeSet::from([1, 2, 3, 4]), &known, Duration::from_millis(316))
+            .expect("two are too far");
         let text = found.to_string();
         for part in [
             "node 2 answers after 410 ms, node 4",

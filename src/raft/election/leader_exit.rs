@@ -25,11 +25,11 @@ use crate::replica::Replica;
 /// Time limit for the leader to answer.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two questions to a leader that does not answer, or whose connections end repeatedly.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of questions that follow quickly: the rest of a connection that has just ended may accept them and fail.
-const SOON: u32 = 5;
+const QUICK_PROBES: u32 = 5;
 /// The pause between quick questions.
-const SOON_PAUSE: Duration = Duration::from_millis(2);
+const QUICK_PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of attempts of a voter in its turn: the others may notice a little later that the leader is gone.
 const ATTEMPTS: u32 = 4;
 /// Pause between two attempts, in addition to the round-trip time.
@@ -45,13 +45,13 @@ async fn ended(peers: &Peers, id: u64, address: &str) {
             Err(CallError::NobodyListens { .. }) => return,
             Err(_) if soon > 0 => {
                 soon -= 1;
-                tokio::time::sleep(SOON_PAUSE).await;
+                tokio::time::sleep(QUICK_PROBE_INTERVAL).await;
             }
-            Err(_) => tokio::time::sleep(ASK_AGAIN).await,
+            Err(_) => tokio::time::sleep(PROBE_INTERVAL).await,
             Ok(_) => {
                 tokio::time::sleep_until(rested.into()).await;
                 peers.interrupted(address).await;
-                (soon, rested) = (SOON, monotonic() + ASK_AGAIN);
+                (soon, rested) = (QUICK_PROBES, monotonic() + PROBE_INTERVAL);
             }
         }
     }
@@ -66,7 +66,7 @@ fn line(voters: impl IntoIterator<Item = u64>, leader: u64, is_home: impl Fn(u64
 
 impl Replica {
     /// Checks whether the leader's process has ended, and then starts the succession, for as long as the replica lives.
-    pub(crate) async fn keep_watching_leader(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn watch_leader_exit(replica: Weak<Self>, mut leader: LeaderWatch) {
         let mut told = None;
         loop {
             let Some((id, address, vote)) = leader.followed() else {
@@ -86,7 +86,7 @@ impl Replica {
             }
             drop(now);
             // From here on openraft's timeouts handle the election, unless the leader is still alive.
-            if tokio::time::timeout(ASK_AGAIN, leader.changed()).await == Ok(false) {
+            if tokio::time::timeout(PROBE_INTERVAL, leader.changed()).await == Ok(false) {
                 return;
             }
         }

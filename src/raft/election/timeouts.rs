@@ -30,7 +30,7 @@ fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> 
 ///
 /// openraft calls this the heartbeat interval, and cancels a heartbeat's call after it. So a node can lead only if a
 /// majority of the voters answers within this time. That must be possible for distant voters too, so the limit is not
-/// the short time between two heartbeats; [`keep_beating`] sends those. It is two fifths of the lease:
+/// the short time between two heartbeats; [`send_heartbeats`] sends those. It is two fifths of the lease:
 /// if answers take three tenths, a lost heartbeat does not end the lease, since the previous and the next one are
 /// answered within the other three fifths; and an answer that is late by a tenth still counts. It must end before
 /// `shortest`, openraft's shortest election timeout.
@@ -73,7 +73,7 @@ pub(crate) fn raft_config(options: &ReplicaOptions, abroad: bool) -> Result<Conf
 // combines those that become due meanwhile into one when the answer arrives.
 
 /// Sends a heartbeat every `interval` while this node leads others, for as long as the replica lives.
-pub(crate) async fn keep_beating(raft: Raft, mut leader: LeaderWatch, interval: Duration) {
+pub(crate) async fn send_heartbeats(raft: Raft, mut leader: LeaderWatch, interval: Duration) {
     loop {
         if leader.leads_others() {
             if raft.trigger().heartbeat().await.is_err() {

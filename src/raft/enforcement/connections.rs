@@ -37,7 +37,7 @@ struct LocalPoint {
     store: StoreId,
     account: SharedDeliveryState,
     /// Whether it decides only by the updates in its scope: then it need not confirm changes outside of it.
-    keeps_to_scope: bool,
+    is_scoped: bool,
     /// The connection whose messages count: the last one.
     connection: u64,
     /// Whether that connection has ended.
@@ -48,7 +48,7 @@ impl LocalPoint {
     /// The index of the state by which it decides.
     fn decides_by(&self) -> u64 {
         let told = self.account.lock();
-        if self.keeps_to_scope { told.decides_by() } else { told.confirmed() }
+        if self.is_scoped { told.decides_by() } else { told.confirmed() }
     }
 }
 
@@ -153,13 +153,13 @@ pub struct PointConnection {
 
 impl PointConnection {
     /// Connects a point, which the entry `registered_at` has registered: from now on its messages to this node count.
-    /// With `keeps_to_scope`, the point decides by the latest state that differs in nothing from the updates that it
+    /// With `is_scoped`, the point decides by the latest state that differs in nothing from the updates that it
     /// was sent and has confirmed.
     pub fn new(
         points: Arc<EnforcementPoints>,
         store: StoreId,
         (instance, registered_at): (u64, Revision),
-        (account, keeps_to_scope): (SharedDeliveryState, bool),
+        (account, is_scoped): (SharedDeliveryState, bool),
     ) -> Self {
         let connection = rand::random();
         points.here.change(|known| {
@@ -167,7 +167,7 @@ impl PointConnection {
             let confirmed = known.get(&instance).map_or(0, |known| known.account.lock().confirmed());
             account.lock().confirm(confirmed);
             let account = Arc::clone(&account);
-            known.insert(instance, LocalPoint { store, account, keeps_to_scope, connection, is_gone: false });
+            known.insert(instance, LocalPoint { store, account, is_scoped, connection, is_gone: false });
         });
         Self { points, store, instance, registered_at, account, connection }
     }
@@ -210,7 +210,7 @@ impl PointConnection {
         self.points.here.change(|known| {
             if let Some(known) = known.get_mut(&self.instance).filter(|known| known.connection == self.connection) {
                 known.is_gone = true;
-                may_say_more = known.keeps_to_scope;
+                may_say_more = known.is_scoped;
             }
         });
         may_say_more
@@ -251,8 +251,7 @@ mod tests {
         let store = StoreId::new(3);
         let at = Revision::new(7);
         let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(5)));
-        let known =
-            LocalPoint { store, account: Arc::clone(&account), keeps_to_scope: true, connection: 1, is_gone: false };
+        let known = LocalPoint { store, account: Arc::clone(&account), is_scoped: true, connection: 1, is_gone: false };
         here.points.lock().insert(1, known);
         let mut awaited = here.awaited();
         let mut ask = async || {

@@ -24,17 +24,17 @@ use crate::network::{MessageKind, Rejection, Rpc};
 use crate::{Propose as _, ProposeError, codec, read_index};
 
 /// Time limit for applying what a majority has confirmed.
-const APPLY: Duration = Duration::from_secs(1);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for fencing a point.
-const GIVE_UP: Duration = Duration::from_secs(2);
+const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between two questions to a node that has nothing new to report.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of concurrent questions to one node.
 const QUESTIONS: usize = 8;
 /// Time limit for a node to report what its points confirm.
-const ANSWER: Duration = Duration::from_millis(500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Points that were silent for this long are fenced even if no write waits for them, since each occupies a slot.
-const FORGOTTEN: Duration = Duration::from_secs(60);
+const MAX_SILENCE: Duration = Duration::from_secs(60);
 
 /// The points as the leader of a term knows them.
 #[derive(Default)]
@@ -63,14 +63,14 @@ impl EnforcementPoints {
     pub(crate) async fn answer(self: &Arc<Self>, from: u64, asked: PointRequest) -> Vec<u8> {
         match asked {
             PointRequest::Renew(renewals) => codec::encode(&self.grant(from, &renewals).await),
-            PointRequest::Await { store, at, patience } => {
-                codec::encode(&self.missing_after(store, at, patience).await)
+            PointRequest::Await { store, at, max_silence } => {
+                codec::encode(&self.missing_after(store, at, max_silence).await)
             }
             PointRequest::Confirm(awaited) => codec::encode(&self.here.ask(&awaited).await),
             PointRequest::Survey(store) => codec::encode(&self.known(store)),
             PointRequest::End { store, instance } => codec::encode(&self.end(store, instance).await),
-            PointRequest::Applied { at, patience } => {
-                codec::encode(&self.has_applied(at, monotonic() + patience).await)
+            PointRequest::Applied { at, max_silence } => {
+                codec::encode(&self.has_applied(at, monotonic() + max_silence).await)
             }
         }
     }
@@ -78,16 +78,16 @@ impl EnforcementPoints {
     /// Runs `with` on the lease table of this term; refuses if this node does not lead.
     fn as_leader<T>(&self, with: impl FnOnce(&mut LeaderLeases, Duration) -> T) -> Result<T, Rejection> {
         // Read under the lock, so that the lease table never goes back to an older table.
-        let mut judge = self.judge.lock();
+        let mut leader_leases = self.leader_leases.lock();
         let term = self.leader.leads_in().ok_or(Rejection::NotLeader { leader: self.leader.current() })?;
         let table = self.table();
         let now = self.now();
-        if judge.leases.term() != term || !Arc::ptr_eq(&judge.table, &table) {
-            judge.leases.follow(term, table.registered().map(|(point, _)| point), now);
-            judge.places.retain(|instance, _| table.get(*instance).is_some());
-            judge.table = table;
+        if leader_leases.leases.term() != term || !Arc::ptr_eq(&leader_leases.table, &table) {
+            leader_leases.leases.follow(term, table.registered().map(|(point, _)| point), now);
+            leader_leases.places.retain(|instance, _| table.get(*instance).is_some());
+            leader_leases.table = table;
         }
-        Ok(with(&mut judge, now))
+        Ok(with(&mut leader_leases, now))
     }
 
     async fn grant(&self, from: u64, renewals: &[Renewal]) -> RenewalResults {
@@ -96,20 +96,20 @@ impl EnforcementPoints {
         let confirmed = read_index::confirm(&self.raft).await;
         // A point that another leader has fenced is not registered in the state that holds what the majority confirmed.
         let is_current = match &confirmed {
-            Ok(index) => self.has_applied(*index, monotonic() + APPLY).await,
+            Ok(index) => self.has_applied(*index, monotonic() + APPLY_TIMEOUT).await,
             Err(_) => false,
         };
-        let leases = self.as_leader(|judge, _| {
+        let leases = self.as_leader(|leader_leases, _| {
             // The state is current only if this node still leads in the same term: otherwise another leader may have
             // fenced points in between.
-            let asked = Some(arrived).filter(|_| is_current && term == Some(judge.leases.term()));
+            let asked = Some(arrived).filter(|_| is_current && term == Some(leader_leases.leases.term()));
             let grant = |renewal: &Renewal| {
-                judge.leases.confirm(renewal.instance, renewal.confirmed);
-                judge.places.insert(renewal.instance, from);
+                leader_leases.leases.confirm(renewal.instance, renewal.confirmed);
+                leader_leases.places.insert(renewal.instance, from);
                 let Renewal { instance, registered_at, .. } = *renewal;
-                match judge.leases.grant((instance, registered_at.index()), arrived, asked) {
+                match leader_leases.leases.grant((instance, registered_at.index()), arrived, asked) {
                     true => RenewalResult::Granted,
-                    false if asked.is_some() && !judge.table.is_registered(instance, registered_at) => {
+                    false if asked.is_some() && !leader_leases.table.is_registered(instance, registered_at) => {
                         RenewalResult::GivenUp
                     }
                     false => RenewalResult::NotNow,
@@ -122,9 +122,9 @@ impl EnforcementPoints {
     }
 
     /// The points that may still allow something without the write at `at`. Returns an empty list as soon as there are
-    /// none, and at the latest after `patience`.
-    async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, patience: Duration) -> MissingPoints {
-        let until = monotonic() + patience;
+    /// none, and at the latest after `max_silence`.
+    async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, max_silence: Duration) -> MissingPoints {
+        let until = monotonic() + max_silence;
         if !self.has_applied(at, until).await {
             return Err(Rejection::NotConfirmed("the leader has not applied the write yet".into()));
         }
@@ -132,10 +132,11 @@ impl EnforcementPoints {
         let mut table = self.table.clone();
         let _waiting = AwaitingWrite::begin(self, store, at)?;
         loop {
-            let awaited = self.as_leader(|judge, now| {
-                let of_store = judge.table.awaited().filter(|(_, point)| point.store == store);
-                let readiness =
-                    |(point, _): (PointRegistration, _)| (point, judge.leases.readiness(point, at.index(), now));
+            let awaited = self.as_leader(|leader_leases, now| {
+                let of_store = leader_leases.table.awaited().filter(|(_, point)| point.store == store);
+                let readiness = |(point, _): (PointRegistration, _)| {
+                    (point, leader_leases.leases.readiness(point, at.index(), now))
+                };
                 let missing = of_store.map(readiness).filter(|(_, readiness)| *readiness != PointReadiness::Decides);
                 missing.collect::<Vec<(PointRegistration, PointReadiness)>>()
             })?;
@@ -172,35 +173,35 @@ impl EnforcementPoints {
         store: StoreId,
         PointRegistration { instance, at, .. }: PointRegistration,
     ) -> Result<(), Rejection> {
-        let term = self.as_leader(|judge, _| {
-            judge.leases.give_up((instance, at));
-            judge.leases.term()
+        let term = self.as_leader(|leader_leases, _| {
+            leader_leases.leases.give_up((instance, at));
+            leader_leases.leases.term()
         })?;
         let change = PointChange::GiveUp { instance, registered_at: Revision::new(at), term };
         let body = ChangePoints { store, change }.into();
-        match self.proposer.propose(body, monotonic() + GIVE_UP).await {
+        match self.proposer.propose(body, monotonic() + FENCING_TIMEOUT).await {
             Ok(applied) if applied.outcome.refusal().is_none() => {
                 METRICS.points.given_up.inc();
                 log_warn!(instance, %store, "an enforcement point did not renew its lease and was fenced");
                 // The next access to the table picks up what was applied.
-                let _ = self.has_applied(applied.revision, monotonic() + APPLY).await;
+                let _ = self.has_applied(applied.revision, monotonic() + APPLY_TIMEOUT).await;
                 Ok(())
             }
-            // The term has changed, or the outcome is unknown: the current leader judges the point again.
-            Ok(_) | Err(ProposeError::Unknown(_)) => Err(not_given_up()),
+            // The term has changed, or the outcome is unknown: the current leader checks the point again.
+            Ok(_) | Err(ProposeError::Unknown(_)) => Err(fencing_failed()),
             Err(ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. }) => {
-                self.as_leader(|judge, _| judge.leases.keep((instance, at)))?;
-                Err(not_given_up())
+                self.as_leader(|leader_leases, _| leader_leases.leases.keep((instance, at)))?;
+                Err(fencing_failed())
             }
         }
     }
 
     /// Stops renewing the lease of a point, and fences the point once the lease has ended.
     async fn end(&self, store: StoreId, instance: u64) -> LeaseRemainder {
-        let readiness = self.as_leader(|judge, now| {
-            let (point, _) = judge.table.registered().find(|(point, _)| point.instance == instance)?;
-            judge.leases.give_up((point.instance, point.at));
-            Some((point, judge.leases.readiness(point, u64::MAX, now)))
+        let readiness = self.as_leader(|leader_leases, now| {
+            let (point, _) = leader_leases.table.registered().find(|(point, _)| point.instance == instance)?;
+            leader_leases.leases.give_up((point.instance, point.at));
+            Some((point, leader_leases.leases.readiness(point, u64::MAX, now)))
         })?;
         match readiness {
             Some((_, PointReadiness::MayAllow(left))) => Ok(left),
@@ -210,11 +211,11 @@ impl EnforcementPoints {
     }
 
     fn known(&self, store: StoreId) -> PointStates {
-        self.as_leader(|judge, now| {
-            let of_store = judge.table.registered().filter(|(_, point)| point.store == store);
+        self.as_leader(|leader_leases, now| {
+            let of_store = leader_leases.table.registered().filter(|(_, point)| point.store == store);
             let state = |(point, _): (PointRegistration, _)| {
-                let (confirmed, lease_left) = judge.leases.known(point, now);
-                let node = judge.places.get(&point.instance).copied().unwrap_or_default();
+                let (confirmed, lease_left) = leader_leases.leases.known(point, now);
+                let node = leader_leases.places.get(&point.instance).copied().unwrap_or_default();
                 (point.instance, PointState { confirmed, lease_left, node })
             };
             of_store.map(state).collect()
@@ -223,13 +224,13 @@ impl EnforcementPoints {
 
     /// Asks a member what its points confirm, as long as any write waits for points. The question for a later write
     /// does not wait for the answer about an earlier one, which a silent point may delay.
-    async fn keep_asking(self: Arc<Self>, member: u64) {
+    async fn poll_member(self: Arc<Self>, member: u64) {
         let mut begun = self.begun_waiting.subscribe();
         let mut asked = Vec::new();
         let mut answers = FuturesUnordered::new();
         let mut again = monotonic();
         loop {
-            let Some(wanted) = self.still_wanted(member) else { return };
+            let Some(wanted) = self.awaited_revisions(member) else { return };
             let is_due = answers.is_empty() && monotonic() >= again;
             if is_due || wanted != asked && answers.len() < QUESTIONS {
                 answers.push(self.ask_member(member, wanted.clone()));
@@ -239,11 +240,11 @@ impl EnforcementPoints {
                 Some(found) = answers.next() => {
                     // After a complete answer, nothing new is expected until another write waits.
                     let is_complete = found.as_ref().is_none_or(|found| found.complete);
-                    again = monotonic() + if is_complete { ASK_AGAIN } else { Duration::ZERO };
+                    again = monotonic() + if is_complete { POLL_INTERVAL } else { Duration::ZERO };
                     if let Some(found) = found {
-                        let mut judge = self.judge.lock();
-                        found.points.into_iter().for_each(|(instance, index)| judge.leases.confirm(instance, index));
-                        drop(judge);
+                        let mut leader_leases = self.leader_leases.lock();
+                        found.points.into_iter().for_each(|(instance, index)| leader_leases.leases.confirm(instance, index));
+                        drop(leader_leases);
                         self.confirmed.send_modify(|count| *count += 1);
                     }
                 }
@@ -255,11 +256,11 @@ impl EnforcementPoints {
 
     /// The last revisions that writes wait for, by store, for the task that asks `member`. `None` if no write waits:
     /// then the task ends, and the next write starts a new one.
-    fn still_wanted(&self, member: u64) -> Option<Vec<(StoreId, Revision)>> {
-        let mut judge = self.judge.lock();
-        let wanted = judge.wanted();
+    fn awaited_revisions(&self, member: u64) -> Option<Vec<(StoreId, Revision)>> {
+        let mut leader_leases = self.leader_leases.lock();
+        let wanted = leader_leases.wanted();
         if wanted.is_empty() {
-            judge.asked.remove(&member);
+            leader_leases.asked.remove(&member);
             return None;
         }
         Some(wanted)
@@ -271,12 +272,13 @@ impl EnforcementPoints {
         }
         let address = self.leader.address_of(member)?.peer;
         let payload = codec::encode(&PointRequest::Confirm(wanted));
-        let reply = self.peers.call(Rpc::Points, &address, member, MessageKind::Points, payload, ANSWER).await.ok()?;
+        let reply =
+            self.peers.call(Rpc::Points, &address, member, MessageKind::Points, payload, REPORT_TIMEOUT).await.ok()?;
         codec::decode(&reply).ok()
     }
 }
 
-fn not_given_up() -> Rejection {
+fn fencing_failed() -> Rejection {
     Rejection::NotConfirmed("an enforcement point that does not respond could not be fenced".into())
 }
 
@@ -289,12 +291,12 @@ struct AwaitingWrite<'a> {
 impl<'a> AwaitingWrite<'a> {
     fn begin(points: &'a Arc<EnforcementPoints>, store: StoreId, at: Revision) -> Result<Self, Rejection> {
         let members = points.leader.members();
-        let new: Vec<u64> = points.as_leader(|judge, _| {
-            *judge.awaited.entry((store, at)).or_default() += 1;
-            members.into_iter().filter(|member| judge.asked.insert(*member)).collect()
+        let new: Vec<u64> = points.as_leader(|leader_leases, _| {
+            *leader_leases.awaited.entry((store, at)).or_default() += 1;
+            members.into_iter().filter(|member| leader_leases.asked.insert(*member)).collect()
         })?;
         for member in new {
-            tokio::spawn(Arc::clone(points).keep_asking(member));
+            tokio::spawn(Arc::clone(points).poll_member(member));
         }
         // Wakes the tasks that already ask members: they have a new revision to ask for.
         points.begun_waiting.send_modify(|count| *count += 1);
@@ -304,29 +306,32 @@ impl<'a> AwaitingWrite<'a> {
 
 impl Drop for AwaitingWrite<'_> {
     fn drop(&mut self) {
-        let mut judge = self.points.judge.lock();
-        if let Some(count) = judge.awaited.get_mut(&self.what) {
+        let mut leader_leases = self.points.leader_leases.lock();
+        if let Some(count) = leader_leases.awaited.get_mut(&self.what) {
             *count -= 1;
             if *count == 0 {
-                judge.awaited.remove(&self.what);
+                leader_leases.awaited.remove(&self.what);
             }
         }
     }
 }
 
 /// Fences points that were silent for long, while this node leads.
-pub(super) async fn tidy_up(points: Weak<EnforcementPoints>) {
+pub(super) async fn fence_silent_points(points: Weak<EnforcementPoints>) {
     loop {
-        tokio::time::sleep(FORGOTTEN / 6).await;
+        tokio::time::sleep(MAX_SILENCE / 6).await;
         let Some(points) = points.upgrade() else { return };
-        let silent = points.as_leader(|judge, now| {
+        let silent = points.as_leader(|leader_leases, now| {
             let is_silent = |point: PointRegistration| {
                 // A point that continues without the cluster may allow something for longer than its lease.
-                let patience = judge.table.max_staleness(point.instance).unwrap_or_default().max(FORGOTTEN);
-                let before = now.checked_sub(patience);
-                before.is_some_and(|before| judge.leases.readiness(point, u64::MAX, before) == PointReadiness::Silent)
+                let max_silence =
+                    leader_leases.table.max_staleness(point.instance).unwrap_or_default().max(MAX_SILENCE);
+                let before = now.checked_sub(max_silence);
+                before.is_some_and(|before| {
+                    leader_leases.leases.readiness(point, u64::MAX, before) == PointReadiness::Silent
+                })
             };
-            let silent = judge.table.registered().filter(|(point, _)| is_silent(*point));
+            let silent = leader_leases.table.registered().filter(|(point, _)| is_silent(*point));
             silent.map(|(point, record)| (record.store, point)).collect::<Vec<_>>()
         });
         for (store, point) in silent.unwrap_or_default() {
@@ -344,7 +349,7 @@ pub(super) async fn tidy_up(points: Weak<EnforcementPoints>) {
 pub(crate) enum PointRequest {
     /// To the leader: grant leases for these points. The answer is [`RenewalResults`].
     Renew(Vec<Renewal>),
-    /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `patience`,
+    /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `max_silence`,
     /// is [`MissingPoints`].
     Await {
         /// The store of the points.
@@ -352,7 +357,7 @@ pub(crate) enum PointRequest {
         /// The entry of the write.
         at: Revision,
         /// The time limit for the answer.
-        patience: Duration,
+        max_silence: Duration,
     },
     /// To any node: report what its points confirm. It informs them of the revisions that writes wait for, and gives
     /// them a moment to confirm. The answer is [`Confirmations`].
@@ -373,7 +378,7 @@ pub(crate) enum PointRequest {
         /// The entry.
         at: Revision,
         /// The time limit for the answer.
-        patience: Duration,
+        max_silence: Duration,
     },
 }
 
@@ -432,11 +437,11 @@ pub struct PointState {
 // time are sent together, so that one read index is enough for all of them.
 
 /// How long a renewal waits for others.
-const GATHER: Duration = Duration::from_millis(50);
+const RENEWAL_BATCH_DELAY: Duration = Duration::from_millis(50);
 /// Time limit for the leader to grant them. Points ask again each second.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a leader is asked again that granted nothing, or the one after it.
-const ASK_AGAIN_SOON: Duration = Duration::from_millis(20);
+const RENEWAL_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The number of renewals that may wait: there are no more points.
 pub(super) const MAX_WAITING: usize = quorate_core::model::limits::POINTS;
 
@@ -460,8 +465,8 @@ impl EnforcementPoints {
         let leases = loop {
             match self.ask_leader::<RenewalResults>(&asked, deadline).await {
                 Some(Ok(leases)) => break leases,
-                Some(Err(_)) | None if monotonic() + ASK_AGAIN_SOON >= deadline => break Vec::new(),
-                Some(Err(_)) | None => tokio::time::sleep(ASK_AGAIN_SOON).await,
+                Some(Err(_)) | None if monotonic() + RENEWAL_RETRY_PAUSE >= deadline => break Vec::new(),
+                Some(Err(_)) | None => tokio::time::sleep(RENEWAL_RETRY_PAUSE).await,
             }
         };
         let mut leases = leases.into_iter();
@@ -473,9 +478,9 @@ impl EnforcementPoints {
 }
 
 /// Collects the renewals of a moment, asks the leader, and repeats, until the node stops.
-pub(super) async fn carry(points: Weak<EnforcementPoints>, mut waiting: mpsc::Receiver<PendingRenewal>) {
+pub(super) async fn forward_renewals(points: Weak<EnforcementPoints>, mut waiting: mpsc::Receiver<PendingRenewal>) {
     while let Some(first) = waiting.recv().await {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(RENEWAL_BATCH_DELAY).await;
         let mut together = vec![first];
         while let Ok(next) = waiting.try_recv() {
             together.push(next);

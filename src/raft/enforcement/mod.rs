@@ -44,7 +44,7 @@ pub struct EnforcementPoints {
     /// The origin of the times in the barrier's rules.
     begun: Instant,
     here: LocalPoints,
-    judge: Mutex<LeaderLeases>,
+    leader_leases: Mutex<LeaderLeases>,
     /// Notified whenever this node, as the leader, learns of a confirmation.
     confirmed: watch::Sender<u64>,
     /// Notified whenever another write starts to wait for points at this node as the leader.
@@ -76,13 +76,13 @@ impl EnforcementPoints {
             table,
             begun: monotonic(),
             here: LocalPoints::default(),
-            judge: Mutex::default(),
+            leader_leases: Mutex::default(),
             confirmed: watch::Sender::new(0),
             begun_waiting: watch::Sender::new(0),
             renewals,
         });
-        tokio::spawn(leases::carry(Arc::downgrade(&points), waiting));
-        tokio::spawn(leases::tidy_up(Arc::downgrade(&points)));
+        tokio::spawn(leases::forward_renewals(Arc::downgrade(&points), waiting));
+        tokio::spawn(leases::fence_silent_points(Arc::downgrade(&points)));
         points
     }
 

@@ -18,9 +18,9 @@ use crate::leader::LeaderWatch;
 use crate::network::{MessageKind, Peers, Rpc};
 
 /// How long a node waits for the entry before it says that it lacks it.
-const PATIENCE: Duration = Duration::from_millis(500);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause before a node is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The clock of another node may be slower than this one by one part in this many.
 const DRIFT: u32 = 20;
 
@@ -64,15 +64,15 @@ impl EnforcementPoints {
     /// Returns once `member` has said that it has applied the entry at `at`.
     async fn applied_by(&self, member: u64, at: Revision) {
         while ask_if_applied(&self.peers, &self.leader, member, at).await != Some(true) {
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-/// Whether `member` applies the entry at `at` within [`PATIENCE`]; `None` if it does not answer.
+/// Whether `member` applies the entry at `at` within [`APPLY_TIMEOUT`]; `None` if it does not answer.
 pub(crate) async fn ask_if_applied(peers: &Peers, leader: &LeaderWatch, member: u64, at: Revision) -> Option<bool> {
     let address = leader.address_of(member)?;
-    let asked = codec::encode(&PointRequest::Applied { at, patience: PATIENCE });
-    let reply = peers.call(Rpc::Points, &address.peer, member, MessageKind::Points, asked, PATIENCE * 2).await;
+    let asked = codec::encode(&PointRequest::Applied { at, timeout: APPLY_TIMEOUT });
+    let reply = peers.call(Rpc::Points, &address.peer, member, MessageKind::Points, asked, APPLY_TIMEOUT * 2).await;
     codec::decode(&reply.ok()?).ok()
 }

@@ -14,9 +14,9 @@ use crate::network::{MessageKind, Rpc};
 use crate::{Propose as _, codec};
 
 /// Time limit for one question to the leader: after that, another node may lead.
-const LONGEST_QUESTION: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the same leader is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The result of waiting for a write to be enforced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -44,16 +44,16 @@ impl EnforcementPoints {
         }
         let mut missing: Vec<u64> = registered;
         while monotonic() < deadline {
-            let left = deadline.saturating_duration_since(monotonic()).min(LONGEST_QUESTION);
+            let left = deadline.saturating_duration_since(monotonic()).min(REQUEST_TIMEOUT);
             // Leaves time for the answer to arrive.
-            let patience = left - (left / 10).min(Duration::from_millis(50));
+            let timeout = left - (left / 10).min(Duration::from_millis(50));
             let answer: Option<MissingPoints> =
-                self.ask_leader(&PointRequest::Await { store, at, patience }, deadline).await;
+                self.ask_leader(&PointRequest::Await { store, at, timeout }, deadline).await;
             match answer {
                 Some(Ok(still)) if still.is_empty() => return done(),
                 Some(Ok(still)) => missing = still,
                 Some(Err(_)) | None => {
-                    let pause = ASK_AGAIN.min(deadline.saturating_duration_since(monotonic()));
+                    let pause = RETRY_PAUSE.min(deadline.saturating_duration_since(monotonic()));
                     tokio::time::sleep(pause).await;
                 }
             }
@@ -81,7 +81,7 @@ impl EnforcementPoints {
         while monotonic() < deadline {
             match self.ask_leader::<PointStates>(&PointRequest::Survey(store), deadline).await {
                 Some(Ok(known)) => return Ok(known),
-                Some(Err(_)) | None => tokio::time::sleep(ASK_AGAIN).await,
+                Some(Err(_)) | None => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
         Err(Error::new(ErrorCode::Unavailable, "no leader could be asked about the enforcement points in time"))
@@ -97,7 +97,7 @@ impl EnforcementPoints {
                     return self.forget(store, instance, registered_at, deadline).await;
                 }
                 Some(Ok(left)) => left,
-                Some(Err(_)) | None => ASK_AGAIN,
+                Some(Err(_)) | None => RETRY_PAUSE,
             };
             tokio::time::sleep(left.min(deadline.saturating_duration_since(monotonic()))).await;
         }
@@ -124,7 +124,7 @@ impl EnforcementPoints {
         deadline: Instant,
     ) -> Option<T> {
         let (leader, address) = self.leader.wait(deadline).await?;
-        let left = deadline.saturating_duration_since(monotonic()).min(LONGEST_QUESTION * 2);
+        let left = deadline.saturating_duration_since(monotonic()).min(REQUEST_TIMEOUT * 2);
         let me = self.peers.me().node_id;
         let reply = if leader == me {
             tokio::time::timeout(left, self.answer(me, asked.clone())).await.ok()?
@@ -133,7 +133,7 @@ impl EnforcementPoints {
                 reply = self.peers.call(Rpc::Points, &address.peer, leader, MessageKind::Points, codec::encode(asked), left) => {
                     reply.ok()?
                 }
-                () = self.leader.another_than(leader, &address.peer) => return None,
+                () = self.leader.await_other_leader(leader, &address.peer) => return None,
             }
         };
         codec::decode(&reply).ok()

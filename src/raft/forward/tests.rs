@@ -86,7 +86,7 @@ async fn what_gathers_while_messages_are_under_way_goes_in_one_and_each_gets_its
     let (forwarder, mut arrived) = leader();
     let proposed = all_of(&forwarder, (1..=10).map(|op| (op, 100))).await;
     let mut first = Vec::new();
-    for op in 1..=MAX_UNDER_WAY as u128 {
+    for op in 1..=MAX_MESSAGES_IN_FLIGHT as u128 {
         let got = arrived.recv().await.unwrap();
         assert_eq!((got.rpc, &got.operations), (Rpc::Propose, &vec![op]), "an idle way takes each at once");
         first.push(got);
@@ -120,25 +120,25 @@ async fn proposals_that_are_about_to_be_made_go_along() {
 #[tokio::test]
 async fn a_message_has_bounds() {
     let (forwarder, mut arrived) = leader();
-    let small = 2 * MAX_IN_ONE;
-    let first = [1; MAX_UNDER_WAY];
+    let small = 2 * MAX_PROPOSALS_PER_MESSAGE;
+    let first = [1; MAX_MESSAGES_IN_FLIGHT];
     let sizes = [first.as_slice(), &[MAX_BYTES * 2, MAX_BYTES / 2, MAX_BYTES / 2], &vec![0; small]].concat();
     let proposed = all_of(&forwarder, (1..).zip(sizes)).await;
     let mut counts = Vec::new();
-    for _ in 0..MAX_UNDER_WAY + 4 {
+    for _ in 0..MAX_MESSAGES_IN_FLIGHT + 4 {
         let got = arrived.recv().await.unwrap();
         counts.push(got.operations.len());
         got.apply();
     }
-    assert_eq!(counts, [1, 1, 1, 1, 1, MAX_IN_ONE, MAX_IN_ONE, 2]);
+    assert_eq!(counts, [1, 1, 1, 1, 1, MAX_PROPOSALS_PER_MESSAGE, MAX_PROPOSALS_PER_MESSAGE, 2]);
     join_all(proposed).await;
 }
 
 #[tokio::test]
 async fn a_leader_that_takes_one_at_a_time_gets_one_at_a_time() {
     let (forwarder, mut arrived) = leader();
-    let proposed = all_of(&forwarder, (1..=MAX_UNDER_WAY as u128 + 2).map(|op| (op, 1))).await;
-    for _ in 0..MAX_UNDER_WAY {
+    let proposed = all_of(&forwarder, (1..=MAX_MESSAGES_IN_FLIGHT as u128 + 2).map(|op| (op, 1))).await;
+    for _ in 0..MAX_MESSAGES_IN_FLIGHT {
         arrived.recv().await.unwrap().apply();
     }
     let many = arrived.recv().await.unwrap();
@@ -154,7 +154,7 @@ async fn a_leader_that_takes_one_at_a_time_gets_one_at_a_time() {
         assert_eq!(index(proposed.await.unwrap()), op);
     }
     // It continues one by one, without trying each time.
-    let proposed = all_of(&forwarder, (1..=MAX_UNDER_WAY as u128 + 2).map(|op| (op, 1))).await;
+    let proposed = all_of(&forwarder, (1..=MAX_MESSAGES_IN_FLIGHT as u128 + 2).map(|op| (op, 1))).await;
     for _ in &proposed {
         let got = arrived.recv().await.unwrap();
         assert_eq!(got.rpc, Rpc::Propose);
@@ -168,7 +168,7 @@ async fn what_was_not_sent_to_a_leader_that_was_deposed_goes_to_the_next() {
     let (forwarder, mut arrived) = leader();
     let (elect, elected) = tokio::sync::watch::channel(false);
     let mut proposed = Vec::new();
-    for op in 1..=MAX_UNDER_WAY as u128 + 1 {
+    for op in 1..=MAX_MESSAGES_IN_FLIGHT as u128 + 1 {
         let forwarder = Arc::clone(&forwarder);
         let mut elected = elected.clone();
         proposed.push(tokio::spawn(async move {
@@ -181,7 +181,7 @@ async fn what_was_not_sent_to_a_leader_that_was_deposed_goes_to_the_next() {
     elect.send(true).unwrap();
     assert_eq!(proposed.pop().unwrap().await.unwrap(), Attempt::Rejected(Rejection::NotLeader { leader: None }));
     // A sent proposal may be in the leader's log: it waits for the answer.
-    for op in 1..=MAX_UNDER_WAY as u64 {
+    for op in 1..=MAX_MESSAGES_IN_FLIGHT as u64 {
         arrived.recv().await.unwrap().apply();
         assert_eq!(index(proposed.remove(0).await.unwrap()), op);
     }
@@ -198,7 +198,7 @@ async fn a_deposed_leader_that_is_frozen_is_not_awaited_until_the_deadline() {
     let attempt = forwarder.forward((LEADER, "a:1".to_owned()), 1, &body, 1, deadline, deposed).await;
     assert!(matches!(&attempt, Attempt::GivenUp(ProposeError::Unknown(_))), "{attempt:?}");
     let took = monotonic() - begun;
-    assert!((DEPOSED_ANSWER..deadline - begun - DEPOSED_ANSWER).contains(&took), "{took:?}");
+    assert!((DEPOSED_ANSWER_TIMEOUT..deadline - begun - DEPOSED_ANSWER_TIMEOUT).contains(&took), "{took:?}");
     assert!(arrived.try_recv().is_ok(), "it was sent");
 }
 
@@ -207,12 +207,12 @@ async fn what_was_not_sent_in_time_was_not_proposed_and_what_was_sent_may_have_b
     let (forwarder, mut arrived) = leader();
     let deadline = monotonic() + Duration::from_secs(1);
     let mut proposed = Vec::new();
-    for op in 1..=MAX_UNDER_WAY as u128 + 1 {
+    for op in 1..=MAX_MESSAGES_IN_FLIGHT as u128 + 1 {
         proposed.push(tokio::spawn(propose(Arc::clone(&forwarder), op, 1, deadline)));
         tokio::task::yield_now().await;
     }
     let mut got = Vec::new();
-    for _ in 0..MAX_UNDER_WAY {
+    for _ in 0..MAX_MESSAGES_IN_FLIGHT {
         got.push(arrived.recv().await.unwrap());
     }
     let mut ended = join_all(proposed).await;
@@ -237,9 +237,9 @@ async fn the_failure_of_a_message_is_that_of_each_in_it() {
     ];
     for (failure, expected) in failures {
         let (forwarder, mut arrived) = leader();
-        let proposed = all_of(&forwarder, (1..=MAX_UNDER_WAY as u128 + 2).map(|op| (op, 1))).await;
+        let proposed = all_of(&forwarder, (1..=MAX_MESSAGES_IN_FLIGHT as u128 + 2).map(|op| (op, 1))).await;
         let mut under_way = Vec::new();
-        for _ in 0..MAX_UNDER_WAY {
+        for _ in 0..MAX_MESSAGES_IN_FLIGHT {
             under_way.push(arrived.recv().await.unwrap());
         }
         under_way.remove(0).apply();
@@ -247,7 +247,7 @@ async fn the_failure_of_a_message_is_that_of_each_in_it() {
         assert_eq!(many.operations, [5, 6]);
         let _ = many.answer.send(Err(failure.clone()));
         under_way.into_iter().for_each(Got::apply);
-        for proposed in proposed.into_iter().skip(MAX_UNDER_WAY) {
+        for proposed in proposed.into_iter().skip(MAX_MESSAGES_IN_FLIGHT) {
             let became = match proposed.await.unwrap() {
                 Attempt::GivenUp(ProposeError::Unknown(_)) => "unknown",
                 Attempt::Rejected(Rejection::NotLeader { leader: None }) => "again",

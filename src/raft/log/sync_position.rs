@@ -108,8 +108,8 @@ mod tests {
             mark.note(synced).unwrap();
             assert_eq!(read(), Some(synced));
             let before = std::mem::replace(&mut bytes, fs::metadata(&path).unwrap().len());
-            let most = (PLACES * RECORD_BYTES) as u64;
-            assert!((before..=most).contains(&bytes), "{before} bytes, then {bytes}");
+            let max_count = (PLACES * RECORD_BYTES) as u64;
+            assert!((before..=max_count).contains(&bytes), "{before} bytes, then {bytes}");
         }
         let corrected = SyncPosition { sequence: 399, end: 3 };
         mark.note(corrected).unwrap();

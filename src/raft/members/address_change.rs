@@ -24,7 +24,7 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time limit for an answer from the new address.
-const LOOK: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Replica {
     /// Keeps the cluster informed that this node is reached at `address`, for as long as the replica lives.
@@ -33,7 +33,7 @@ impl Replica {
         loop {
             let Some(now) = replica.upgrade() else { return };
             if now.is_known_elsewhere(&address) && !*now.removed().borrow() {
-                match now.tell_address(&address).await {
+                match now.report_address(&address).await {
                     Ok(()) => {
                         log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new \
                                                                                         address")
@@ -62,7 +62,7 @@ impl Replica {
         self.leader().address_of(self.node_id()).is_some_and(|known| known != *address)
     }
 
-    async fn tell_address(&self, address: &NodeAddress) -> Result<(), String> {
+    async fn report_address(&self, address: &NodeAddress) -> Result<(), String> {
         let membership = self.membership();
         if membership.leads {
             let levels = self.peers().announcement().levels;
@@ -84,8 +84,14 @@ impl Replica {
     pub(super) async fn move_member(&self, node_id: u64, address: NodeAddress) -> Result<(), MemberChangeError> {
         if node_id != self.node_id() {
             // Any answer proves that it is that node: an envelope names its recipient.
-            let looked =
-                self.peers().call(Rpc::ReadIndex, &address.peer, node_id, MessageKind::ReadIndex, Vec::new(), LOOK);
+            let looked = self.peers().call(
+                Rpc::ReadIndex,
+                &address.peer,
+                node_id,
+                MessageKind::ReadIndex,
+                Vec::new(),
+                PROBE_TIMEOUT,
+            );
             if let Err(error) = looked.await {
                 return Err(MemberChangeError::NotThere { node_id, why: error.to_string() });
             }

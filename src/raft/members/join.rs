@@ -26,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time limit for the leader to wait for a node to catch up before it reports an error; the node asks again.
-const CATCH_UP: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node that asks to become a member.
 pub(crate) struct JoinRequest {
@@ -200,7 +200,7 @@ impl Replica {
             }
         }
         // Without the lock, since catching up may take long, and others may change the members.
-        self.caught_up(node_id, monotonic() + CATCH_UP).await?;
+        self.caught_up(node_id, monotonic() + CATCH_UP_TIMEOUT).await?;
         if voter {
             let asked = self.may_vote(node_id).await?;
             let _turn = self.changing().lock().await;

@@ -18,15 +18,15 @@ use crate::replica::Replica;
 use crate::{CommandBody, FeatureLevel, Propose};
 
 /// A voter in the home region must have been able to lead for this long before it gets leadership.
-const SHORTEST: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
 /// The longest wait.
-const LONGEST: Duration = Duration::from_secs(600);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 /// How long a hand-over is remembered.
-const FORGOTTEN: Duration = Duration::from_secs(1800);
+const HANDOVER_LIFETIME: Duration = Duration::from_secs(1800);
 /// The number of remembered hand-overs: more make no difference.
-const REMEMBERED: usize = 16;
+const MAX_HANDOVERS: usize = 16;
 /// Interval of the checks by a leader outside of the home region.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Computes the wait from earlier hand-overs.
 #[derive(Debug, Default)]
@@ -37,20 +37,20 @@ struct BackOff {
 impl BackOff {
     fn note(&mut self, now: Instant) {
         self.handed_over.push_back(now);
-        if self.handed_over.len() > REMEMBERED {
+        if self.handed_over.len() > MAX_HANDOVERS {
             self.handed_over.pop_front();
         }
     }
 
     fn pause(&mut self, now: Instant) -> Duration {
-        self.handed_over.retain(|at| now.saturating_duration_since(*at) < FORGOTTEN);
+        self.handed_over.retain(|at| now.saturating_duration_since(*at) < HANDOVER_LIFETIME);
         let times = u32::try_from(self.handed_over.len()).expect("few are remembered");
-        (SHORTEST * 2_u32.pow(times)).min(LONGEST)
+        (MIN_BACKOFF * 2_u32.pow(times)).min(MAX_BACKOFF)
     }
 }
 
 impl Replica {
-    /// Sets the home region; `None` for anywhere. Returns whether that changed anything, judged by what was committed
+    /// Sets the home region; `None` for anywhere. Returns whether that changed anything, compared with what was committed
     /// before the call.
     pub async fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> Result<bool, Error> {
         let unchanged = |error: Error| {
@@ -85,21 +85,21 @@ impl Replica {
     }
 
     /// Whether this node leads from outside of the home region.
-    fn leads_abroad(&self) -> bool {
+    fn leads_outside_home(&self) -> bool {
         self.leader().leads() && !self.settings().is_home(self.node_id())
     }
 
     /// Moves leadership to the home region, as long as the replica lives.
-    pub(crate) async fn keep_home(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn run_leader_placement(replica: Weak<Self>, mut leader: LeaderWatch) {
         let Some(mut settings) = replica.upgrade().map(|replica| replica.watch_settings()) else { return };
         let mut back_off = BackOff::default();
         let mut able_since = None;
         loop {
             let Some(now) = replica.upgrade() else { return };
-            if now.leads_abroad() {
-                now.look_home(&mut able_since, &mut back_off).await;
+            if now.leads_outside_home() {
+                now.try_home_handover(&mut able_since, &mut back_off).await;
                 drop(now);
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 continue;
             }
             drop(now);
@@ -115,7 +115,7 @@ impl Replica {
     }
 
     /// Hands over, if a voter in the home region has been able to lead for long enough.
-    async fn look_home(self: &Arc<Self>, able_since: &mut Option<Instant>, back_off: &mut BackOff) {
+    async fn try_home_handover(self: &Arc<Self>, able_since: &mut Option<Instant>, back_off: &mut BackOff) {
         let settings = self.settings();
         let Some(node_id) = safety_rules::successor_at_home(&self.membership(), |id| settings.is_home(id)) else {
             *able_since = None;
@@ -170,8 +170,8 @@ mod tests {
         for time in 0..1000 {
             back_off.note(begin + second * time);
         }
-        assert_eq!(back_off.handed_over.len(), REMEMBERED);
-        assert_eq!(back_off.pause(begin + second * 1000), LONGEST);
-        assert_eq!(back_off.pause(begin + second * 999 + FORGOTTEN), SHORTEST);
+        assert_eq!(back_off.handed_over.len(), MAX_HANDOVERS);
+        assert_eq!(back_off.pause(begin + second * 1000), MAX_BACKOFF);
+        assert_eq!(back_off.pause(begin + second * 999 + HANDOVER_LIFETIME), MIN_BACKOFF);
     }
 }

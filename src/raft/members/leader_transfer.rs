@@ -19,7 +19,7 @@ use crate::openraft_types::TypeConfig;
 use crate::replica::Replica;
 
 /// Interval of the checks of who answers.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of consecutive elections that may fail before the outcome is called unknown.
 const ELECTIONS: u32 = 4;
 
@@ -34,7 +34,7 @@ impl Replica {
             }
             match self.change_members_here(MemberChange::TransferLeader { to: None }).await {
                 Ok(done) => return Ok(Some(done.leader)),
-                Err(MemberChangeError::Busy) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(MemberChangeError::Busy) => tokio::time::sleep(CHECK_INTERVAL).await,
                 Err(error) => return Err(error),
             }
         }
@@ -46,27 +46,27 @@ impl Replica {
         let settings = self.settings();
         let at_home = |id| settings.is_home(id);
         let (membership, node_id) =
-            self.judged(|membership, _| safety_rules::successor(membership, to, at_home)).await?;
+            self.check_members(|membership, _| safety_rules::successor(membership, to, at_home)).await?;
         let Some(node_id) = node_id else {
             return Ok(MemberChangeResult { leader: membership.me, term: membership.term, changed: false });
         };
-        let patience = self.election_timeout();
-        let pause = self.proposer().pause(monotonic() + patience).await;
-        let _pause = pause.ok_or(MemberChangeError::NotDrained { waited: patience })?;
-        self.has_all(node_id, membership.term, patience).await?;
+        let timeout = self.election_timeout();
+        let pause = self.proposer().pause(monotonic() + timeout).await;
+        let _pause = pause.ok_or(MemberChangeError::NotDrained { waited: timeout })?;
+        self.has_all(node_id, membership.term, timeout).await?;
         self.raft().trigger().transfer_leader(node_id).await.map_err(|e| MemberChangeError::Unknown(e.to_string()))?;
-        match self.led_anew(node_id, membership.term, patience * ELECTIONS).await? {
+        match self.await_new_leader(node_id, membership.term, timeout * ELECTIONS).await? {
             // If no particular node was requested, any other one will do.
             done if done.leader == node_id || (to.is_none() && done.leader != membership.me) => Ok(done),
             MemberChangeResult { leader, .. } => Err(MemberChangeError::AnotherLeads { node_id, leader }),
         }
     }
 
-    /// Runs `judge` on the members, on the leader. A new leader has not heard from any member yet, so silence counts
-    /// only if it lasts. `judge` gets the time at which the question was asked.
-    pub(super) async fn judged<T>(
+    /// Runs `rule` on the members, on the leader. A new leader has not heard from any member yet, so silence counts
+    /// only if it lasts. `rule` gets the time at which the question was asked.
+    pub(super) async fn check_members<T>(
         &self,
-        judge: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
+        rule: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
     ) -> Result<(MembershipView, T), MemberChangeError> {
         let asked = monotonic();
         let deadline = asked + self.election_timeout();
@@ -75,12 +75,12 @@ impl Replica {
             if !membership.leads {
                 return Err(self.not_leader());
             }
-            match judge(&membership, asked) {
-                Ok(judgement) => return Ok((membership, judgement)),
+            match rule(&membership, asked) {
+                Ok(verdict) => return Ok((membership, verdict)),
                 Err(MemberChangeError::NotAnswering { .. } | MemberChangeError::QuorumAtRisk { .. })
                     if monotonic() < deadline =>
                 {
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(CHECK_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -103,13 +103,13 @@ impl Replica {
     }
 
     /// Waits until `node_id` has the whole log of this leader.
-    async fn has_all(&self, node_id: u64, term: u64, patience: Duration) -> Result<(), MemberChangeError> {
+    async fn has_all(&self, node_id: u64, term: u64, timeout: Duration) -> Result<(), MemberChangeError> {
         let settled = move |metrics: &RaftMetrics<TypeConfig>| {
-            let membership = MembershipView::new(metrics, patience);
+            let membership = MembershipView::new(metrics, timeout);
             !membership.leads || membership.term != term || membership.behind(node_id) == 0
         };
         // The result is checked below, whether or not the wait succeeded.
-        let _ = self.raft().wait(Some(patience)).metrics(settled, "the next leader to have the whole log").await;
+        let _ = self.raft().wait(Some(timeout)).metrics(settled, "the next leader to have the whole log").await;
         let membership = self.membership();
         if !membership.leads || membership.term != term {
             return Err(self.not_leader());
@@ -121,20 +121,20 @@ impl Replica {
     }
 
     /// Waits until a new leader is known, and returns it.
-    async fn led_anew(
+    async fn await_new_leader(
         &self,
         node_id: u64,
         term: u64,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<MemberChangeResult, MemberChangeError> {
         let led =
             move |metrics: &RaftMetrics<TypeConfig>| metrics.current_term > term && metrics.current_leader.is_some();
-        match self.raft().wait(Some(patience)).metrics(led, "another leader").await {
+        match self.raft().wait(Some(timeout)).metrics(led, "another leader").await {
             Ok(RaftMetrics { current_leader: Some(leader), current_term: term, .. }) => {
                 Ok(MemberChangeResult { leader, term, changed: true })
             }
             Ok(_) | Err(_) => Err(MemberChangeError::Unknown(format!(
-                "no leader is known {patience:?} after node {node_id} was chosen"
+                "no leader is known {timeout:?} after node {node_id} was chosen"
             ))),
         }
     }

@@ -13,14 +13,17 @@ use crate::replica::Replica;
 use crate::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome};
 
 /// Interval of the checks that reported localities are replicated: a proposal may fail.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for one proposal before the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Replica {
     /// Replicates reported localities, as long as the replica lives.
-    pub(crate) async fn keep_localities(replica: Weak<Self>, mut leader: LeaderWatch) {
-        let Some(mut news) = replica.upgrade().map(|replica| replica.peers().news()) else { return };
+    pub(crate) async fn replicate_localities(replica: Weak<Self>, mut leader: LeaderWatch) {
+        let Some(mut announcement_changes) = replica.upgrade().map(|replica| replica.peers().announcement_changes())
+        else {
+            return;
+        };
         let Some(mut settings) = replica.upgrade().map(|replica| replica.watch_settings()) else { return };
         loop {
             let Some(now) = replica.upgrade() else { return };
@@ -33,11 +36,11 @@ impl Replica {
                 tokio::select! {
                     // Without a change of the leader, the reports or the settings, there is nothing to do.
                     more = leader.changed() => more,
-                    more = news.changed() => more.is_ok(),
+                    more = announcement_changes.changed() => more.is_ok(),
                     more = settings.changed() => more.is_ok(),
                 }
             };
-            let limit = if unsaid.is_empty() { None } else { Some(LOOK_EVERY) };
+            let limit = if unsaid.is_empty() { None } else { Some(CHECK_INTERVAL) };
             let more = match limit {
                 None => wait_again.await,
                 Some(limit) => tokio::time::timeout(limit, wait_again).await.unwrap_or(true),

@@ -44,7 +44,7 @@ impl Replica {
         if membership.voters.contains(&node_id) {
             return Ok(unchanged(&membership));
         }
-        self.judged(|membership, _| safety_rules::answers(membership, node_id)).await?;
+        self.check_members(|membership, _| safety_rules::answers(membership, node_id)).await?;
         self.caught_up(node_id, monotonic() + CATCH_UP_LIMIT).await?;
         let asked = self.may_vote(node_id).await?;
         self.give_vote(node_id, asked).await
@@ -52,8 +52,9 @@ impl Replica {
 
     /// Waits until a member may get a vote. Returns the time since which the voters needed for it have answered.
     pub(super) async fn may_vote(&self, node_id: u64) -> Result<Instant, MemberChangeError> {
-        let (_, asked) =
-            self.judged(|membership, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked)).await?;
+        let (_, asked) = self
+            .check_members(|membership, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked))
+            .await?;
         Ok(asked)
     }
 
@@ -104,7 +105,7 @@ impl Replica {
             self.take_vote(&membership, node_id).await?;
         }
         let removed = self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
-        removed.map_err(|error| if voted { error.once_begun() } else { error })?;
+        removed.map_err(|error| if voted { error.as_interrupted() } else { error })?;
         Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
     }
 
@@ -113,7 +114,7 @@ impl Replica {
         let mut next = membership.voters.clone();
         next.remove(&node_id);
         let (membership, ()) =
-            self.judged(|membership, asked| safety_rules::keeps_quorum(membership, &next, asked)).await?;
+            self.check_members(|membership, asked| safety_rules::keeps_quorum(membership, &next, asked)).await?;
         if node_id == membership.me {
             return match self.transfer_here(None).await {
                 Ok(_) | Err(MemberChangeError::AnotherLeads { .. }) => Err(self.not_leader()),
@@ -168,10 +169,10 @@ impl Replica {
     /// lives.
     ///
     /// Retries until it succeeds: a new leader may have no lease yet, and no later event would trigger another attempt.
-    pub(crate) async fn keep_settled(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn finish_joint_changes(replica: Weak<Self>, mut leader: LeaderWatch) {
         let mut told = None;
         loop {
-            if !leader.leads_half_changed() {
+            if !leader.leads_joint_membership() {
                 told = None;
                 if !leader.changed().await {
                     return;
@@ -196,9 +197,9 @@ impl Replica {
 
     /// Waits until a member lacks only a few log entries.
     pub(super) async fn caught_up(&self, node_id: u64, deadline: Instant) -> Result<(), MemberChangeError> {
-        let patience = self.election_timeout();
+        let timeout = self.election_timeout();
         let reached = move |metrics: &RaftMetrics<TypeConfig>| {
-            let membership = MembershipView::new(metrics, patience);
+            let membership = MembershipView::new(metrics, timeout);
             !membership.leads || safety_rules::caught_up(&membership, node_id).is_ok()
         };
         let left = deadline.saturating_duration_since(monotonic());
@@ -226,7 +227,7 @@ impl Replica {
         let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
         match committed.map_err(unknown)?.map_err(failed) {
             Ok(last) => {
-                // openraft's metrics show the membership a moment later, and the next change must be judged by the new
+                // openraft's metrics show the membership a moment later, and the next change must be checked by the new
                 // one.
                 let at = Some(last.log_id);
                 let told = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
@@ -234,7 +235,7 @@ impl Replica {
                 Ok(last.log_id.index)
             }
             // An entry is already in the log, and the next leader may have it.
-            Err(error) if self.members_since() != before => Err(error.once_begun()),
+            Err(error) if self.members_since() != before => Err(error.as_interrupted()),
             Err(error) => Err(error),
         }
     }

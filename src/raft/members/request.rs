@@ -27,10 +27,10 @@ impl Replica {
         let mut led = None;
         loop {
             if *self.removed().borrow() {
-                return Err(told(MemberChangeError::Removed { node_id: self.node_id() }, begun));
+                return Err(operator_error(MemberChangeError::Removed { node_id: self.node_id() }, begun));
             }
             let Some((leader, address)) = self.leader().wait(deadline).await else {
-                return Err(told(MemberChangeError::NotLeader { leader: None }, begun));
+                return Err(operator_error(MemberChangeError::NotLeader { leader: None }, begun));
             };
             if change == (MemberChange::TransferLeader { to: None }) && *led.get_or_insert(leader) != leader {
                 // The previous leader no longer leads, and no particular successor was requested.
@@ -51,11 +51,11 @@ impl Replica {
                 Err(error) if error.passes(begun) => {
                     begun |= error == MemberChangeError::Interrupted;
                     if monotonic() + RETRY_PAUSE >= deadline {
-                        return Err(told(error, begun));
+                        return Err(operator_error(error, begun));
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                Err(error) => return Err(told(error, begun)),
+                Err(error) => return Err(operator_error(error, begun)),
             }
         }
     }
@@ -110,8 +110,8 @@ impl Replica {
 }
 
 /// The error for the operator: after a change was begun, it must not say that nothing was changed.
-fn told(error: MemberChangeError, begun: bool) -> MemberChangeError {
-    if begun { error.once_begun() } else { error }
+fn operator_error(error: MemberChangeError, begun: bool) -> MemberChangeError {
+    if begun { error.as_interrupted() } else { error }
 }
 
 #[cfg(test)]

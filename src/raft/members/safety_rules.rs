@@ -28,8 +28,8 @@ pub(super) fn successor(
         if let Some(at_home) = successor_at_home(membership, is_home) {
             return Ok(Some(at_home));
         }
-        let most = most_of_the_log(membership, |_| true).ok_or(MemberChangeError::NoOtherVoter)?;
-        return ready(membership, most).map(Some);
+        let max_count = voter_with_longest_log(membership, |_| true).ok_or(MemberChangeError::NoOtherVoter)?;
+        return ready(membership, max_count).map(Some);
     };
     if !membership.members.contains_key(&node_id) {
         return Err(MemberChangeError::UnknownNode { node_id });
@@ -45,19 +45,19 @@ pub(super) fn successor(
 
 /// The voter in the home region that could lead at once.
 pub(super) fn successor_at_home(membership: &MembershipView, is_home: impl Fn(u64) -> bool) -> Option<u64> {
-    most_of_the_log(membership, |id| is_home(id) && ready(membership, id).is_ok())
+    voter_with_longest_log(membership, |id| is_home(id) && ready(membership, id).is_ok())
 }
 
 /// The other voter with the most of the log, of those that could lead. Ties go to the lowest id, so that the answer is
 /// deterministic.
-fn most_of_the_log(membership: &MembershipView, is_meant: impl Fn(u64) -> bool) -> Option<u64> {
+fn voter_with_longest_log(membership: &MembershipView, is_candidate: impl Fn(u64) -> bool) -> Option<u64> {
     let others = membership.members.iter().filter(|(id, _)| **id != membership.me && membership.voters.contains(id));
-    let meant = others.filter(|(id, _)| is_meant(**id));
-    let most = meant.max_by_key(|(id, health)| {
+    let meant = others.filter(|(id, _)| is_candidate(**id));
+    let max_count = meant.max_by_key(|(id, health)| {
         let able = health.answers && !membership.cannot_lead.contains_key(*id);
         (able, health.answers, health.matched, std::cmp::Reverse(**id))
     });
-    most.map(|(id, _)| *id)
+    max_count.map(|(id, _)| *id)
 }
 
 fn ready(membership: &MembershipView, node_id: u64) -> Result<u64, MemberChangeError> {
@@ -179,8 +179,8 @@ pub(super) struct MemberHealth {
 }
 
 impl MembershipView {
-    /// Builds the view; a member that has not answered within `patience` counts as not answering.
-    pub(super) fn new(metrics: &RaftMetrics<TypeConfig>, patience: Duration) -> Self {
+    /// Builds the view; a member that has not answered within `timeout` counts as not answering.
+    pub(super) fn new(metrics: &RaftMetrics<TypeConfig>, timeout: Duration) -> Self {
         let membership = metrics.membership_config.membership();
         let me = metrics.id;
         let last_log = metrics.last_log_index.unwrap_or(0);
@@ -194,7 +194,7 @@ impl MembershipView {
             let age = heard.map(|heard| heard.elapsed());
             MemberHealth {
                 matched: matched.map_or(0, |id| id.index),
-                answers: age.is_some_and(|age| age <= patience),
+                answers: age.is_some_and(|age| age <= timeout),
                 heard: age.and_then(|age| now.checked_sub(age)),
             }
         };
@@ -344,8 +344,8 @@ mod tests {
         for (silent, voters, next, allowed) in cases {
             let others: Vec<_> = (2..=5).map(|id| (id, voters.contains(&id), END, !silent.contains(&id))).collect();
             let asked = Instant::now();
-            let judged = keeps_quorum(&roster_at(asked, &others), &next.iter().copied().collect(), asked);
-            assert_eq!(judged.is_ok(), allowed, "silent {silent:?}, {voters:?} to {next:?}: {judged:?}");
+            let verdict = keeps_quorum(&roster_at(asked, &others), &next.iter().copied().collect(), asked);
+            assert_eq!(verdict.is_ok(), allowed, "silent {silent:?}, {voters:?} to {next:?}: {verdict:?}");
         }
         assert_eq!(keeps_quorum(&membership(&[]), &BTreeSet::new(), Instant::now()), Err(MemberChangeError::LastVoter));
     }
@@ -386,20 +386,23 @@ mod tests {
         let both = SupportedLevels { lowest: FeatureLevel::FIRST, highest: two };
         let said = |at, levels| (at, Announcement { levels, ..Announcement::none() });
         let members = membership(&[(2, true, END, true), (3, false, END, true)]);
-        let judged = |own, others: &[(u64, (Instant, Announcement))]| {
+        let verdict = |own, others: &[(u64, (Instant, Announcement))]| {
             supports(&members, own, &others.iter().cloned().collect(), two, asked)
         };
-        assert_eq!(judged(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
+        assert_eq!(verdict(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
         let silent = said(before, both);
         let old = said(asked, SupportedLevels::UNANNOUNCED);
         let silent_3 = Err(MemberChangeError::NotAnswering { node_id: 3 });
-        assert_eq!(judged(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
-        assert_eq!(judged(both, &[(2, said(asked, both))]), silent_3);
+        assert_eq!(verdict(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
+        assert_eq!(verdict(both, &[(2, said(asked, both))]), silent_3);
         let refused = |node_id| {
             Err(MemberChangeError::LevelUnsupported { node_id, supported: SupportedLevels::UNANNOUNCED, level: two })
         };
-        assert_eq!(judged(both, &[(2, old.clone()), (3, said(asked, both))]), refused(2));
-        assert_eq!(judged(SupportedLevels::UNANNOUNCED, &[(2, said(asked, both)), (3, said(asked, both))]), refused(1));
+        assert_eq!(verdict(both, &[(2, old.clone()), (3, said(asked, both))]), refused(2));
+        assert_eq!(
+            verdict(SupportedLevels::UNANNOUNCED, &[(2, said(asked, both)), (3, said(asked, both))]),
+            refused(1)
+        );
         assert_eq!(supports(&members, both, &[(2, old.clone()), (3, old)].into(), FeatureLevel::FIRST, asked), Ok(()));
     }
 

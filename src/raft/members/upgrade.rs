@@ -2,7 +2,7 @@
 //!
 //! The level is raised only if every member, including learners, has reported since the request that its program
 //! supports the new level: a member that is down may come back with another program. The command names those members,
-//! and apply refuses it if another node is a member by then. A joining node is judged by a leader that has applied its
+//! and apply refuses it if another node is a member by then. A joining node is checked by a leader that has applied its
 //! whole log, under the same lock.
 
 use quorate_runtime::clock::monotonic;
@@ -30,7 +30,9 @@ impl Replica {
         }
         let own = self.peers().announcement().levels;
         let (membership, ()) = self
-            .judged(|membership, asked| safety_rules::supports(membership, own, &self.peers().heard(), to, asked))
+            .check_members(|membership, asked| {
+                safety_rules::supports(membership, own, &self.peers().heard(), to, asked)
+            })
             .await?;
         let members = membership.members.keys().copied().collect();
         let raise = CommandBody::from(RaiseLevel { to, members });

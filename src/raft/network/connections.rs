@@ -279,7 +279,7 @@ impl CallError {
 
 /// A connection for short messages is abandoned after this long without any answer while one is due. TCP would retry by
 /// itself, but after a partition it would wait as long again as the partition lasted.
-const SILENCE: Duration = Duration::from_secs(3);
+const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// The same for a connection that carries much data. It has one message at a time, which gets the time that it needs:
 /// the next one begins after its answer or its timeout.
 const LONG_SILENCE: Duration = Duration::from_secs(5);
@@ -330,7 +330,7 @@ impl TrafficClass {
 
     fn silence(self) -> Duration {
         match self {
-            Self::Control | Self::Writes | Self::Members => SILENCE,
+            Self::Control | Self::Writes | Self::Members => MAX_SILENCE,
             Self::Log | Self::Snapshot => LONG_SILENCE,
         }
     }
@@ -616,14 +616,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_ends_a_connection_and_a_late_answer_does_not() {
         let line = line(false);
-        let almost = SILENCE - Duration::from_millis(1);
+        let almost = MAX_SILENCE - Duration::from_millis(1);
         assert!(!line.is_silent(), "nothing was asked");
         line.asked();
         tokio::time::advance(almost).await;
         line.asked();
         assert!(!line.is_silent());
         line.ended(true);
-        tokio::time::advance(SILENCE).await;
+        tokio::time::advance(MAX_SILENCE).await;
         assert!(!line.is_silent(), "nothing was asked since the answer");
         line.asked();
         tokio::time::advance(almost).await;

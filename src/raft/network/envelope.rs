@@ -211,7 +211,7 @@ impl Announcement {
     }
 
     /// Reads another node's announcement. An invalid name counts as absent.
-    pub(super) fn of_message(message: Option<&Message>) -> Self {
+    pub(super) fn from_message(message: Option<&Message>) -> Self {
         let Some(message) = message else { return Self::none() };
         let lowest = FeatureLevel::new(message.lowest_level);
         let highest = FeatureLevel::new(message.highest_level);
@@ -281,17 +281,17 @@ mod tests {
         for (region, zone) in [(None, None), (place("north"), place("n-1")), (None, place("n-1"))] {
             let levels = SupportedLevels { lowest: FeatureLevel::new(2), highest: FeatureLevel::new(7) };
             let made = Announcement { levels, locality: Locality { region, zone } };
-            assert_eq!(Announcement::of_message(Some(&made.to_message())), made);
+            assert_eq!(Announcement::from_message(Some(&made.to_message())), made);
         }
     }
 
     #[test]
     fn nothing_and_nonsense_promise_the_least() {
-        assert_eq!(Announcement::of_message(None), Announcement::none());
+        assert_eq!(Announcement::from_message(None), Announcement::none());
         assert!(SupportedLevels::UNANNOUNCED.include(FeatureLevel::FIRST));
         assert!(!SupportedLevels::UNANNOUNCED.include(FeatureLevel::LOCALITIES));
         let odd = Message { region: "no such place".into(), zone: "x".repeat(5000), ..Message::default() };
-        let taken = Announcement::of_message(Some(&odd));
+        let taken = Announcement::from_message(Some(&odd));
         assert!(taken.locality.is_empty());
         assert!(!taken.levels.include(FeatureLevel::FIRST), "it supports no level at all");
     }

@@ -37,9 +37,9 @@ use crate::snapshot::SnapshotFiles;
 use crate::{CommandBody, MemberChange, MemberChangeError, SupportedLevels, blocking, codec};
 
 /// Time limit for the first message of a stream, which decides whether the stream is accepted.
-const FIRST_MESSAGE: Duration = Duration::from_secs(10);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a forwarded request on this node; the sender has the real deadline and cancels by itself.
-const FORWARDED: Duration = Duration::from_secs(30);
+const FORWARDED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The service for the replica of this node, once there is one.
 #[derive(Clone, Default)]
@@ -126,18 +126,18 @@ impl PeerServer {
             };
             blocking::run(|| receiving.write(&chunk)).map_err(failed)?;
         }
-        let files = blocking::aside(move || receiving.finish()).await.map_err(failed)?;
-        self.judge_snapshot(replica, &files).await?;
+        let files = blocking::run_blocking(move || receiving.finish()).await.map_err(failed)?;
+        self.verify_snapshot(replica, &files).await?;
         let snapshot = RaftSnapshot { meta, snapshot: files };
         Ok(reply(replica, &replica.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?))
     }
 
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
-    async fn judge_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
-        let judging = Arc::clone(replica);
+    async fn verify_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
+        let verifier = Arc::clone(replica);
         let folder = files.clone();
-        let judged = blocking::aside(move || Ok(judging.snapshot_fits(folder.path()))).await;
-        let refused = judged.map_err(stopped)?.err();
+        let verified = blocking::run_blocking(move || Ok(verifier.snapshot_fits(folder.path()))).await;
+        let refused = verified.map_err(stopped)?.err();
         refused.map_or(Ok(()), |error| {
             log_error!(%error, "a snapshot was refused");
             Err(Status::failed_precondition(error.to_string()))
@@ -202,7 +202,7 @@ fn reply<T: Serialize>(replica: &Replica, value: &T) -> Reply {
 }
 
 /// Refuses a node whose program does not support the cluster's level, as far as this node has applied.
-fn judge_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String> {
+fn check_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String> {
     let level = replica.settings().level;
     if levels.include(level) {
         return Ok(());
@@ -262,7 +262,7 @@ impl PeerService for PeerServer {
             MessageKind::SnapshotHave => {
                 let files: Vec<FileEntry> = decode(&envelope.payload)?;
                 let snapshots = Arc::clone(replica.snapshots());
-                let have = blocking::aside(move || snapshots.have(&files)).await;
+                let have = blocking::run_blocking(move || snapshots.have(&files)).await;
                 let failed = |error: std::io::Error| {
                     Status::internal(format!("cannot tell which part of the snapshot is here: {error}"))
                 };
@@ -319,11 +319,11 @@ impl PeerService for PeerServer {
         let envelope = request.into_inner();
         let replica = self.open_as(&envelope, MessageKind::Admit)?;
         let AdmitRequest { address } = decode(&envelope.payload)?;
-        let announced = Announcement::of_message(envelope.announcement.as_ref());
-        if let Err(error) = judge_level(replica, announced.levels) {
+        let announced = Announcement::from_message(envelope.announcement.as_ref());
+        if let Err(error) = check_level(replica, announced.levels) {
             return Ok(Response::new(reply(replica, &Err::<AdmitReply, _>(error))));
         }
-        let deadline = monotonic() + FORWARDED;
+        let deadline = monotonic() + FORWARDED_TIMEOUT;
         match replica.member_at(&address.peer, deadline).await {
             Ok(None) => Ok(Response::new(reply(replica, &replica.admit(address, deadline).await))),
             Ok(Some(node_id)) => Err(address_taken(node_id, &address.peer)),
@@ -335,7 +335,7 @@ impl PeerService for PeerServer {
         let envelope = request.into_inner();
         let replica = self.open_as(&envelope, MessageKind::Promote)?;
         let PromoteRequest { node_id, address, voter } = decode(&envelope.payload)?;
-        let levels = Announcement::of_message(envelope.announcement.as_ref()).levels;
+        let levels = Announcement::from_message(envelope.announcement.as_ref()).levels;
         let joining = JoinRequest { node_id, address, voter, levels };
         let promoting = Arc::clone(replica);
         // In a task of its own: a joining node that disconnects must not leave a half-made change to the members.
@@ -380,8 +380,9 @@ impl PeerService for PeerServer {
         request: Request<Streaming<StreamRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let mut requests = request.into_inner();
-        let first = tokio::time::timeout(FIRST_MESSAGE, requests.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded(format!("no message within {FIRST_MESSAGE:?}")))??;
+        let first = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded(format!("no message within {FIRST_MESSAGE_TIMEOUT:?}")))??;
         let nothing = || Status::invalid_argument("a stream begins with a message");
         let first = first.ok_or_else(nothing)?;
         let envelope = first.message.as_ref().ok_or_else(nothing)?;

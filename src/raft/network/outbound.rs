@@ -131,12 +131,12 @@ impl RaftPeerClient {
             && payload.len() > limit
             && wanted > 1
         {
-            request.entries.truncate(fitting(&request.entries, limit));
+            request.entries.truncate(entries_within(&request.entries, limit));
             payload = encode_append(request);
         }
         let bytes = payload.len();
         let begun = monotonic();
-        let response = self.send(self.rpc, MessageKind::Append, payload, patience(bytes)).await;
+        let response = self.send(self.rpc, MessageKind::Append, payload, answer_timeout(bytes)).await;
         match &response {
             Ok(_) => {
                 let way = self.peers.round_trip(self.target).unwrap_or_default();
@@ -320,22 +320,22 @@ impl Acknowledgements {
 // after a quick one.
 
 /// The largest limit: about what is read from the log at once.
-const MOST: usize = 2 << 20;
+const MAX_APPEND_BYTES: usize = 2 << 20;
 /// The smallest limit: a message of this size arrives within seconds over any usable link.
-const LEAST: usize = 16 << 10;
+const MIN_APPEND_BYTES: usize = 16 << 10;
 /// A message that took longer was too large.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_APPEND: Duration = Duration::from_secs(1);
 /// A message that took no longer could have been larger.
-const QUICK: Duration = Duration::from_millis(250);
+const QUICK_APPEND: Duration = Duration::from_millis(250);
 
 /// The time allowed for any message, however small: the other node's disk may be slow for a moment.
 const BASE_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The additional time depends on the size: the slowest usable link, in bytes a second.
-const SLOWEST: u64 = 32 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// How long to wait for the answer to a message of this size. A broken connection is reported long before.
-pub(super) fn patience(bytes: usize) -> Duration {
-    BASE_ANSWER_TIMEOUT + Duration::from_millis(bytes as u64 * 1000 / SLOWEST)
+pub(super) fn answer_timeout(bytes: usize) -> Duration {
+    BASE_ANSWER_TIMEOUT + Duration::from_millis(bytes as u64 * 1000 / MIN_BYTES_PER_SECOND)
 }
 
 /// The message size limit of each node, in bytes.
@@ -352,8 +352,8 @@ impl AppendSizeLimits {
     /// Records that a message of this size was answered after `took`, of which `round_trip` is the latency of the link.
     pub(super) fn answered(&self, node_id: u64, bytes: usize, took: Duration, round_trip: Duration) {
         match took.saturating_sub(round_trip) {
-            on_its_way if on_its_way > SLOW => self.change(node_id, bytes, |limit| limit / 2),
-            on_its_way if on_its_way <= QUICK => self.change(node_id, bytes, |limit| limit * 2),
+            on_its_way if on_its_way > SLOW_APPEND => self.change(node_id, bytes, |limit| limit / 2),
+            on_its_way if on_its_way <= QUICK_APPEND => self.change(node_id, bytes, |limit| limit * 2),
             _ => {}
         }
     }
@@ -365,14 +365,14 @@ impl AppendSizeLimits {
 
     fn change(&self, node_id: u64, bytes: usize, next: impl Fn(usize) -> usize) {
         let mut limits = self.limits.lock();
-        let limit = limits.get(&node_id).copied().unwrap_or(MOST);
+        let limit = limits.get(&node_id).copied().unwrap_or(MAX_APPEND_BYTES);
         // The fate of a small message does not depend on its size.
         if bytes <= limit / 2 {
             return;
         }
         match next(limit) {
-            next if next >= MOST => limits.remove(&node_id),
-            next => limits.insert(node_id, next.max(LEAST)),
+            next if next >= MAX_APPEND_BYTES => limits.remove(&node_id),
+            next => limits.insert(node_id, next.max(MIN_APPEND_BYTES)),
         };
     }
 }
@@ -385,7 +385,7 @@ fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Vec<u8> {
 }
 
 /// How many of the entries fit into `limit` bytes; at least one.
-pub(super) fn fitting(entries: &[Entry], limit: usize) -> usize {
+pub(super) fn entries_within(entries: &[Entry], limit: usize) -> usize {
     let mut bytes = 0;
     let fit = entries.iter().take_while(|entry| {
         bytes += record_of(entry).len();
@@ -460,24 +460,24 @@ mod batches_tests {
     fn messages_shrink_until_they_get_through_and_grow_again() {
         let batches = AppendSizeLimits::default();
         let answered = |bytes, after| batches.answered(NODE, bytes, WAY + after, WAY);
-        answered(MOST, QUICK);
+        answered(MAX_APPEND_BYTES, QUICK_APPEND);
         assert_eq!(batches.limit(NODE), None);
-        batches.lost(NODE, MOST);
-        assert_eq!(batches.limit(NODE), Some(MOST / 2));
-        answered(MOST / 2, 2 * SLOW);
-        assert_eq!(batches.limit(NODE), Some(MOST / 4));
-        for after in [QUICK, 2 * SLOW] {
+        batches.lost(NODE, MAX_APPEND_BYTES);
+        assert_eq!(batches.limit(NODE), Some(MAX_APPEND_BYTES / 2));
+        answered(MAX_APPEND_BYTES / 2, 2 * SLOW_APPEND);
+        assert_eq!(batches.limit(NODE), Some(MAX_APPEND_BYTES / 4));
+        for after in [QUICK_APPEND, 2 * SLOW_APPEND] {
             answered(100, after);
-            assert_eq!(batches.limit(NODE), Some(MOST / 4), "a small one says nothing about large ones");
+            assert_eq!(batches.limit(NODE), Some(MAX_APPEND_BYTES / 4), "a small one says nothing about large ones");
         }
-        answered(MOST / 4, SLOW);
-        assert_eq!(batches.limit(NODE), Some(MOST / 4), "it is as large as it should be");
+        answered(MAX_APPEND_BYTES / 4, SLOW_APPEND);
+        assert_eq!(batches.limit(NODE), Some(MAX_APPEND_BYTES / 4), "it is as large as it should be");
         for _ in 0..20 {
             batches.lost(NODE, batches.limit(NODE).unwrap());
         }
-        assert_eq!((batches.limit(NODE), batches.limit(NODE + 1)), (Some(LEAST), None));
+        assert_eq!((batches.limit(NODE), batches.limit(NODE + 1)), (Some(MIN_APPEND_BYTES), None));
         while let Some(limit) = batches.limit(NODE) {
-            answered(limit, QUICK);
+            answered(limit, QUICK_APPEND);
         }
     }
 
@@ -507,7 +507,7 @@ mod batches_tests {
             .collect();
         let each = codec::encoded_bytes(&entries[0]);
         for (limit, expected) in [(0, 1), (each, 1), (2 * each - 1, 1), (3 * each, 3), (100 * each, 10)] {
-            assert_eq!(fitting(&entries, limit), expected, "{limit}");
+            assert_eq!(entries_within(&entries, limit), expected, "{limit}");
         }
     }
 }

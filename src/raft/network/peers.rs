@@ -23,7 +23,7 @@ pub(super) const PEER_MESSAGE_BYTES: usize = RECORD_BYTES + (1 << 20);
 
 /// Minimum interval between two log lines about an address that keeps failing, when the reason changes: a machine that
 /// was down may come back with an expired certificate.
-const SAY_AGAIN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last logged failure of an address.
 struct Failing {
@@ -48,7 +48,7 @@ pub(crate) struct Peers {
     /// The last announcements of the others, each with the sending time of the message that it answered.
     heard: Mutex<BTreeMap<u64, (Instant, Announcement)>>,
     /// Counts changed announcements.
-    news: watch::Sender<u64>,
+    announcement_changes: watch::Sender<u64>,
     /// The addresses at which the last call failed, and what was logged about them.
     failing: Mutex<BTreeMap<String, Failing>>,
     /// The current addresses of the members. openraft keeps the first address that it was given.
@@ -67,7 +67,7 @@ impl Peers {
             clocks: PeerClocks::default(),
             transport,
             heard: Mutex::default(),
-            news: watch::Sender::new(0),
+            announcement_changes: watch::Sender::new(0),
             failing: Mutex::default(),
             addresses: Mutex::default(),
             measured: Mutex::default(),
@@ -96,8 +96,8 @@ impl Peers {
     }
 
     /// Changes whenever the announcement of a member changes.
-    pub(crate) fn news(&self) -> watch::Receiver<u64> {
-        self.news.subscribe()
+    pub(crate) fn announcement_changes(&self) -> watch::Receiver<u64> {
+        self.announcement_changes.subscribe()
     }
 
     /// The identity of this node.
@@ -194,8 +194,8 @@ impl Peers {
         };
         let call = self.until(rpc, address, late, self.transport.call(rpc, address, envelope));
         let reply = call.instrument(span).await?;
-        self.hear(to, asked, Announcement::of_message(reply.announcement.as_ref()));
-        self.clocks.hear(to, asked, reply.announcement.map_or(0, |said| said.clock_ms));
+        self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
+        self.clocks.record_answer(to, asked, reply.announcement.map_or(0, |said| said.clock_ms));
         Ok(reply.payload)
     }
 
@@ -239,7 +239,7 @@ impl Peers {
 
     /// Stores the announcement of `node_id`, in answer to a message sent at `asked`. Only for members, which bounds the
     /// number.
-    pub(super) fn hear(&self, node_id: u64, asked: Instant, said: Announcement) {
+    pub(super) fn record_answer(&self, node_id: u64, asked: Instant, said: Announcement) {
         if self.address(node_id).is_none() {
             return;
         }
@@ -252,7 +252,7 @@ impl Peers {
         heard.insert(node_id, (asked, said));
         drop(heard);
         if is_new {
-            self.news.send_modify(|count| *count += 1);
+            self.announcement_changes.send_modify(|count| *count += 1);
         }
     }
 
@@ -286,7 +286,7 @@ impl Peers {
                 self.note(address, None);
                 return Ok(reply);
             }
-            Err(error) => self.about_me(error),
+            Err(error) => self.ignore_foreign_removal(error),
         };
         // An older version accepts proposals only one by one, and snapshots only as a whole, and is still a good
         // member.
@@ -309,7 +309,7 @@ impl Peers {
     }
 
     /// Returns the error; a report that another node was removed counts as no answer.
-    fn about_me(&self, error: CallError) -> CallError {
+    fn ignore_foreign_removal(&self, error: CallError) -> CallError {
         match error {
             CallError::Removed { address, removal } if !removal.is_of(self.me) => {
                 let reason = "it reports the removal of another node".to_owned();
@@ -333,7 +333,7 @@ impl Peers {
         let now = monotonic();
         let reason = error.to_string();
         let is_known = failing.get(address).is_some_and(|known| {
-            known.refused == refused && (known.reason == reason || now.duration_since(known.said) < SAY_AGAIN)
+            known.refused == refused && (known.reason == reason || now.duration_since(known.said) < LOG_INTERVAL)
         });
         if !is_known {
             log_warn!(address, error = %reason, "a node does not answer as a member of this cluster");
@@ -345,10 +345,10 @@ impl Peers {
 // The round-trip time of another member, its wall clock, and whether that member could lead.
 
 /// The number of recent answers of which the quickest counts: any extra time of the others is not due to distance.
-const ANSWERS: usize = 6;
+const ROUND_TRIP_SAMPLES: usize = 6;
 /// With fewer answers the time is unknown: the first ones may have waited for a connection, or for a node that had just
 /// started.
-const FEWEST: usize = 3;
+const MIN_ROUND_TRIP_SAMPLES: usize = 3;
 /// After this many consecutive failures the time is unknown.
 const FAILURES: u32 = 3;
 
@@ -382,7 +382,7 @@ impl PeerMeasurements {
     pub(super) fn answered(&mut self, took: Duration, cannot_lead: String) {
         self.failures = 0;
         self.took.push_back(took);
-        if self.took.len() > ANSWERS {
+        if self.took.len() > ROUND_TRIP_SAMPLES {
             self.took.pop_front();
         }
         self.cannot_lead = Some(cannot_lead).filter(|why| !why.is_empty());
@@ -398,7 +398,7 @@ impl PeerMeasurements {
 
     /// The round-trip time.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        self.took.iter().min().copied().filter(|_| self.took.len() >= FEWEST)
+        self.took.iter().min().copied().filter(|_| self.took.len() >= MIN_ROUND_TRIP_SAMPLES)
     }
 }
 
@@ -436,9 +436,9 @@ mod tests {
         let newer = Announcement { levels: SupportedLevels::OURS, ..Announcement::none() };
         let later = monotonic();
         let earlier = later.checked_sub(Duration::from_secs(1)).expect("the machine has run for so long");
-        peers.hear(2, later, newer.clone());
-        peers.hear(2, earlier, Announcement::none());
-        peers.hear(3, later, newer.clone());
+        peers.record_answer(2, later, newer.clone());
+        peers.record_answer(2, earlier, Announcement::none());
+        peers.record_answer(3, later, newer.clone());
         assert_eq!(
             peers.heard(),
             BTreeMap::from([(2, (later, newer))]),
@@ -458,7 +458,7 @@ mod tests {
         assert_eq!(measured.round_trip(), None);
         measured.answered(ms(7), "too far".into());
         assert_eq!((measured.round_trip(), measured.cannot_lead.as_deref()), (Some(ms(5)), Some("too far")));
-        for _ in 0..ANSWERS {
+        for _ in 0..ROUND_TRIP_SAMPLES {
             measured.answered(ms(90), String::new());
         }
         assert_eq!((measured.round_trip(), measured.cannot_lead.as_deref()), (Some(ms(90)), None), "it moved away");

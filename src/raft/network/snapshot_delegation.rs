@@ -28,7 +28,7 @@ use crate::replica::Replica;
 use crate::{blocking, codec};
 
 /// A member that has not answered within this time is not asked.
-const LATELY: Duration = Duration::from_secs(5);
+const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// Time limit for a member to report its progress, which it does every two seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -81,7 +81,7 @@ fn near(peers: &Peers, to: u64) -> Vec<u64> {
         return Vec::new();
     }
     let near = heard.into_iter().filter(|(node_id, (asked, said))| {
-        *node_id != to && said.locality.region == region && now.saturating_duration_since(*asked) < LATELY
+        *node_id != to && said.locality.region == region && now.saturating_duration_since(*asked) < MAX_SILENCE
     });
     near.map(|(node_id, _)| node_id).collect()
 }
@@ -125,19 +125,19 @@ impl Replica {
     /// Sends a snapshot as the leader asks, unless that is already in progress. Returns the result so far.
     pub(super) async fn send_for_leader(self: &Arc<Self>, asked: Delegation) -> DelegationResult {
         let to = asked.to;
-        let errand = self.errand(asked);
-        let mut outcome = errand.clone();
+        let start_transfer = self.start_transfer(asked);
+        let mut outcome = start_transfer.clone();
         let told = tokio::time::timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
         let told = match told {
             Err(_) => return None,
             Ok(Ok(told)) => told.clone(),
             Ok(Err(_)) => Some(Err(DelegationError::Interrupted("this node is stopping".to_owned()))),
         };
-        self.delegations().end(to, &errand);
+        self.delegations().end(to, &start_transfer);
         told
     }
 
-    fn errand(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
+    fn start_transfer(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
         let (outcome, new) = self.delegations().begin(&asked);
         if let Some(tell) = new {
             let replica = Arc::clone(self);
@@ -172,7 +172,7 @@ impl Replica {
         }
         let store = Arc::clone(self.checkpoints());
         let snapshots = Arc::clone(self.snapshots());
-        let made = blocking::aside(move || snapshots.build_aside(&*store)).await?;
+        let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await?;
         let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
         Ok(RaftSnapshot { meta, snapshot: made.files })
     }
@@ -262,7 +262,7 @@ mod tests {
         peers.learn((1..=6).map(|node_id| (node_id, format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
         for node_id in 2..=6 {
             let region = ["north", "south", "south", "south", ""][node_id as usize - 2];
-            peers.hear(node_id, monotonic(), said(region));
+            peers.record_answer(node_id, monotonic(), said(region));
         }
         let delegation = |to| Delegation { to, vote: Vote::new_committed(1, 1), covering: 9 };
         delegate(&peers, &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
@@ -282,7 +282,7 @@ mod tests {
         let older = begin(7);
         let newer = begin(9);
         delegations.end(3, &older);
-        assert_eq!(delegations.0.lock().get(&3).map(|errand| errand.asked.covering), Some(9));
+        assert_eq!(delegations.0.lock().get(&3).map(|start_transfer| start_transfer.asked.covering), Some(9));
         delegations.end(3, &newer);
         assert!(delegations.0.lock().is_empty());
     }

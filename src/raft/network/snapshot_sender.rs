@@ -23,7 +23,7 @@ use crate::{blocking, codec};
 const CHUNK_BYTES: u64 = 256 << 10;
 /// The transfer ends after this long without a sent message. The slowest link that can carry a snapshot at all sends
 /// one in this time.
-const STALLED: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the other node to install a complete snapshot: it reads all of it, and opens it.
 const INSTALLING: Duration = Duration::from_secs(600);
 /// The additional time depends on the size, at this many bytes a second.
@@ -39,7 +39,7 @@ pub(crate) async fn send_snapshot(
     let meta = &snapshot.meta;
     let files = snapshot.snapshot.clone();
     let all: u64 = files.list().iter().map(|file| file.bytes).sum();
-    let (kind, header, have) = match what_it_has(peers, to, address, &files).await? {
+    let (kind, header, have) = match received_bytes(peers, to, address, &files).await? {
         Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
@@ -65,14 +65,14 @@ pub(crate) async fn send_snapshot(
 }
 
 /// How many bytes of each file the other node has; `None` if its version accepts snapshots only as a whole.
-async fn what_it_has(
+async fn received_bytes(
     peers: &Peers,
     to: u64,
     address: &str,
     files: &SnapshotFiles,
 ) -> Result<Option<Vec<u64>>, CallError> {
     let list = codec::encode(&files.list());
-    let reply = match peers.call(Rpc::Snapshot, address, to, MessageKind::SnapshotHave, list, STALLED).await {
+    let reply = match peers.call(Rpc::Snapshot, address, to, MessageKind::SnapshotHave, list, STALL_TIMEOUT).await {
         Err(CallError::NotUnderstood { .. }) => return Ok(None),
         reply => reply?,
     };
@@ -115,13 +115,15 @@ async fn read_chunks(
 /// Returns the reason once the transfer has failed: no bytes were sent for too long, or all were and no answer arrived.
 async fn stalled(mut progress: watch::Receiver<u64>, installing: Duration) -> String {
     loop {
-        match tokio::time::timeout(STALLED, progress.changed()).await {
+        match tokio::time::timeout(STALL_TIMEOUT, progress.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => {
                 tokio::time::sleep(installing).await;
                 return format!("it has the whole snapshot and did not answer within {installing:?}");
             }
-            Err(_) => return format!("nothing could be sent for {STALLED:?}, after {} bytes", *progress.borrow()),
+            Err(_) => {
+                return format!("nothing could be sent for {STALL_TIMEOUT:?}, after {} bytes", *progress.borrow());
+            }
         }
     }
 }
@@ -136,12 +138,12 @@ mod tests {
         let begun = tokio::time::Instant::now();
         let end = tokio::spawn(stalled(progress, INSTALLING));
         for _ in 0..100 {
-            tokio::time::sleep(STALLED - Duration::from_secs(1)).await;
+            tokio::time::sleep(STALL_TIMEOUT - Duration::from_secs(1)).await;
             sent.send_modify(|bytes| *bytes += 1);
         }
         assert!(!end.is_finished());
         assert!(end.await.unwrap().contains("after 100 bytes"));
-        assert_eq!(begun.elapsed(), (STALLED - Duration::from_secs(1)) * 100 + STALLED);
+        assert_eq!(begun.elapsed(), (STALL_TIMEOUT - Duration::from_secs(1)) * 100 + STALL_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]

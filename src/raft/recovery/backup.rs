@@ -58,7 +58,7 @@ impl BackupInfo {
         Ok((Self { lineage, revision, term, chain: applied.chain }, applied))
     }
 
-    fn must_be(self, expected: Self) -> Result<(), StoreError> {
+    fn expect_equal(self, expected: Self) -> Result<(), StoreError> {
         let what = || format!("it contains {self:?}, but its list says {expected:?}");
         if self == expected { Ok(()) } else { Err(StoreError::Corrupt { place: "backup", what: what() }) }
     }
@@ -85,7 +85,7 @@ impl BackupState {
         let applied = store.meta(MetaKey::Applied)?;
         let identity = store.meta(MetaKey::Identity)?;
         let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
-        found_in_it.must_be(expected)?;
+        found_in_it.expect_equal(expected)?;
         let level = ClusterSettings::read(&*store)?.level;
         let suspensions = Arc::new(read_suspensions(&*store)?);
         Ok(Self { store, lineage: expected.lineage, applied: AppliedMark::of(&applied), level, suspensions })
@@ -121,7 +121,7 @@ pub async fn restore(
     let applied = state.meta(MetaKey::Applied)?;
     let identity = state.meta(MetaKey::Identity)?;
     let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
-    found_in_it.must_be(expected)?;
+    found_in_it.expect_equal(expected)?;
     let kept = if keep_zookies {
         new_cluster::record(
             previous_clusters(&*state)?,
@@ -180,7 +180,7 @@ impl Replica {
     pub async fn state_files(&self) -> io::Result<BackupFiles> {
         let store = Arc::clone(self.checkpoints());
         let snapshots = Arc::clone(self.snapshots());
-        let made = blocking::aside(move || snapshots.build_aside(&*store)).await?;
+        let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await?;
         let nothing = || io::Error::other("nothing is applied yet, so there is nothing to back up");
         let last = made.state.last.ok_or_else(nothing)?;
         Ok(BackupFiles {

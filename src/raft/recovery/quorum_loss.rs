@@ -75,7 +75,7 @@ pub enum SurvivorError {
 }
 
 impl SurvivorError {
-    fn of_apply(error: ApplyError) -> Self {
+    fn from_apply(error: ApplyError) -> Self {
         match error {
             ApplyError::Store(error) => Self::Store(error),
             ApplyError::Level { .. } => Self::Level(error.to_string()),
@@ -190,7 +190,7 @@ impl Survivor {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what).into());
             };
             from = last.log_id.index + 1;
-            applier.apply(&piece).map_err(SurvivorError::of_apply)?;
+            applier.apply(&piece).map_err(SurvivorError::from_apply)?;
         }
         let address = self.members.get_node(&node_id).cloned().unwrap_or_default();
         let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;

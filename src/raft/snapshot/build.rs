@@ -18,9 +18,9 @@ use crate::replica::Replica;
 /// The pause after the first failure. Each later one is twice as long as the previous one.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// The disk space that a snapshot needs at once, in addition to the data that is only in memory.
-const ROOM: u64 = 16 << 20;
+const RESERVE_BYTES: u64 = 16 << 20;
 
 /// The reason why the last snapshot could not be made.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl BuildStatus {
         let why = error.to_string();
         let (told, pause) = match &*self.0.borrow() {
             None => (false, FIRST_PAUSE),
-            Some(before) => (before.why == why, (before.pause * 2).min(LONGEST_PAUSE)),
+            Some(before) => (before.why == why, (before.pause * 2).min(MAX_PAUSE)),
         };
         let failed = BuildFailure { why, pause, again: monotonic() + pause };
         if !told {
@@ -83,10 +83,10 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
 
 /// Refuses a snapshot that would fill the disk of `folder`: all other writes there would then fail too. `in_memory` is
 /// the number of bytes of the state that are not written yet.
-pub(super) fn room(folder: &Path, in_memory: u64) -> io::Result<()> {
+pub(super) fn check_disk_space(folder: &Path, in_memory: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(folder)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = in_memory.saturating_add(ROOM);
+    let needed = in_memory.saturating_add(RESERVE_BYTES);
     if free >= needed {
         return Ok(());
     }
@@ -101,9 +101,9 @@ pub(super) fn room(folder: &Path, in_memory: u64) -> io::Result<()> {
 /// How long to wait for a snapshot before asking for it again.
 const SNAPSHOT_RETRY: Duration = Duration::from_millis(500);
 /// Interval of the checks of which members need the log.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A member that answers, but has lacked entries for longer than this, is catching up.
-const MOMENT: Duration = Duration::from_secs(1);
+const MAX_STEADY_LAG: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Makes a snapshot of the applied state, and purges the log that it covers. Entries that a member needs to catch
@@ -113,7 +113,7 @@ impl Replica {
         if target == 0 {
             return Err("nothing is applied yet, so there is nothing to snapshot".into());
         }
-        let mut failures = self.snapshots().making().watch();
+        let mut failures = self.snapshots().build_status().watch();
         failures.mark_unchanged();
         let covered = loop {
             // Repeated each time: a request is dropped while another snapshot is being made, which may cover less.
@@ -131,7 +131,7 @@ impl Replica {
                 Err(_) => {}
             }
         };
-        let upto = self.nobody_needs(covered, deadline).await;
+        let upto = self.purgeable_index(covered, deadline).await;
         if upto <= self.status().purged {
             return Ok(());
         }
@@ -149,16 +149,16 @@ impl Replica {
 
     /// The last entry up to `covered` that no member needs. Waits for members that are about to have all entries, and
     /// for members that do not answer: they come back, or soon count as gone.
-    async fn nobody_needs(&self, covered: u64, deadline: Instant) -> u64 {
+    async fn purgeable_index(&self, covered: u64, deadline: Instant) -> u64 {
         let begun = monotonic();
         loop {
             let need = self.kept_log().need(&self.metrics());
             let Some(need) = need.filter(|need| need.after < covered) else { return covered };
             let now = monotonic();
-            if now >= deadline || (need.silence < MOMENT && now.duration_since(begun) >= MOMENT) {
+            if now >= deadline || (need.silence < MAX_STEADY_LAG && now.duration_since(begun) >= MAX_STEADY_LAG) {
                 return need.after;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 }
@@ -184,22 +184,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_attempt_waits_longer_than_the_one_before_it() {
-        let making = BuildStatus::default();
-        assert!(!making.is_due(monotonic()));
+        let build_status = BuildStatus::default();
+        assert!(!build_status.is_due(monotonic()));
         let full = io::Error::from(io::ErrorKind::StorageFull);
         let mut pause = FIRST_PAUSE;
         for _ in 0..10 {
-            making.failed(&full);
-            assert!(!making.is_due(monotonic()));
+            build_status.failed(&full);
+            assert!(!build_status.is_due(monotonic()));
             tokio::time::advance(pause).await;
-            assert!(making.is_due(monotonic()), "{pause:?}");
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            assert!(build_status.is_due(monotonic()), "{pause:?}");
+            pause = (pause * 2).min(MAX_PAUSE);
         }
-        making.succeeded();
-        assert!(!making.is_due(monotonic()) && making.watch().borrow().is_none());
-        making.failed(&full);
+        build_status.succeeded();
+        assert!(!build_status.is_due(monotonic()) && build_status.watch().borrow().is_none());
+        build_status.failed(&full);
         tokio::time::advance(FIRST_PAUSE).await;
-        assert!(making.is_due(monotonic()));
+        assert!(build_status.is_due(monotonic()));
     }
 
     #[test]
@@ -210,8 +210,8 @@ mod tests {
             assert!(!is_damage(&passing), "{passing}");
         }
         let dir = tempfile::tempdir().unwrap();
-        room(dir.path(), 0).unwrap();
-        assert_eq!(room(dir.path(), u64::MAX).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        check_disk_space(dir.path(), 0).unwrap();
+        assert_eq!(check_disk_space(dir.path(), u64::MAX).unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 
     /// The connection to a member that accepts the log up to the entry `has`, and nothing else.

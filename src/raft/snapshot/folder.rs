@@ -31,7 +31,7 @@ const INCOMING: &str = "incoming";
 pub(crate) struct SnapshotFolder {
     root: PathBuf,
     incoming: IncomingFolder,
-    making: BuildStatus,
+    build_status: BuildStatus,
     state: Mutex<FolderState>,
 }
 
@@ -84,12 +84,12 @@ impl SnapshotFolder {
         let next = current.as_ref().map_or(1, |one| one.number + 1);
         let incoming = IncomingFolder::new(root.join(INCOMING));
         let state = Mutex::new(FolderState { current, next });
-        Ok(Self { root: root.to_owned(), incoming, making: BuildStatus::default(), state })
+        Ok(Self { root: root.to_owned(), incoming, build_status: BuildStatus::default(), state })
     }
 
     /// Whether snapshots can be made.
-    pub(crate) fn making(&self) -> &BuildStatus {
-        &self.making
+    pub(crate) fn build_status(&self) -> &BuildStatus {
+        &self.build_status
     }
 
     /// The newest snapshot.
@@ -99,8 +99,8 @@ impl SnapshotFolder {
     }
 
     /// Like [`SnapshotFolder::build`], but refuses if the disk has no room for it.
-    pub(crate) fn build_in_room(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
-        build::room(&self.root, store.footprint().memtables)?;
+    pub(crate) fn build_within_disk_space(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
+        build::check_disk_space(&self.root, store.footprint().memtables)?;
         self.build(store)
     }
 
@@ -116,7 +116,7 @@ impl SnapshotFolder {
 
     /// Returns the current files of `store`, for other use than as a snapshot: they are removed with their last user,
     /// or at the next start.
-    pub(crate) fn build_aside(&self, store: &dyn CheckpointStore) -> io::Result<StateCheckpoint> {
+    pub(crate) fn build_checkpoint(&self, store: &dyn CheckpointStore) -> io::Result<StateCheckpoint> {
         self.make(store).map(|(_, made)| made)
     }
 

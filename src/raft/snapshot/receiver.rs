@@ -107,7 +107,7 @@ impl IncomingFolder {
         let total = files.iter().map(|file| file.bytes).sum();
         let told =
             ProgressPublisher { arrival: Arc::clone(&self.arrival), now: SnapshotProgress { from: 0, bytes, total } };
-        told.tell();
+        told.publish_progress();
         Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, told })
     }
 
@@ -127,7 +127,7 @@ struct ProgressPublisher {
 }
 
 impl ProgressPublisher {
-    fn tell(&self) {
+    fn publish_progress(&self) {
         *self.arrival.lock() = Some(self.now);
     }
 }
@@ -156,7 +156,7 @@ impl SnapshotReceiver {
     /// Sets the sender.
     pub(crate) fn sent_by(mut self, node_id: u64) -> Self {
         self.told.now.from = node_id;
-        self.told.tell();
+        self.told.publish_progress();
         self
     }
 
@@ -166,7 +166,7 @@ impl SnapshotReceiver {
             return Err(io::Error::other("this transfer of a snapshot was replaced by another one"));
         }
         self.told.now.bytes += chunk.len() as u64;
-        self.told.tell();
+        self.told.publish_progress();
         while !chunk.is_empty() {
             if self.open.is_none() {
                 self.open = Some(self.open_next()?);

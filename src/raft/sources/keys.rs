@@ -1,4 +1,4 @@
-//! The keys of a ledger.
+//! The keys of a key-value table.
 //!
 //! ```text
 //! s | name                                what is known of a source, and its number
@@ -25,9 +25,9 @@ const OWNERS: u8 = b'o';
 /// Whether a visitor continues.
 type Flow = Result<ControlFlow<()>, StoreError>;
 
-/// A key of a ledger.
+/// A key of a key-value table.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum LedgerKey<'a> {
+pub(crate) enum SourceKey<'a> {
     /// A source.
     Source(&'a SourceName),
     /// A row of the source with this number.
@@ -40,7 +40,7 @@ pub(crate) enum LedgerKey<'a> {
     Owners(u64, &'a TupleKey),
 }
 
-impl LedgerKey<'_> {
+impl SourceKey<'_> {
     /// The key.
     pub(crate) fn key(self) -> Vec<u8> {
         match self {
@@ -75,7 +75,7 @@ fn beginning(kind: u8, number: u64) -> Vec<u8> {
 
 /// Visits the keys, without their prefix, and the values of one kind that a source has; after `after` if it is given.
 fn visit(
-    (ledger, store): (&dyn KeyValues, StoreId),
+    (key_values, store): (&dyn KeyValues, StoreId),
     (kind, number): (u8, u64),
     after: Option<&str>,
     visit: &mut dyn FnMut(&str, &[u8]) -> Flow,
@@ -84,7 +84,7 @@ fn visit(
     let from = after.map_or_else(|| beginning(kind, number), |after| numbered(kind, number, &format!("{after}\0")));
     let until = beginning(kind, number + 1);
     let mut result = Ok(());
-    ledger.kept(store, &from, &until, &mut |key, value| {
+    key_values.kept(store, &from, &until, &mut |key, value| {
         let rest = key.get(9..).and_then(|rest| std::str::from_utf8(rest).ok());
         match rest.ok_or_else(corrupt).and_then(|rest| visit(rest, value)) {
             Ok(flow) => flow,
@@ -107,8 +107,8 @@ pub(super) fn visit_rows(
     after: Option<&str>,
     then: &mut dyn FnMut(RowName, &[u8]) -> Flow,
 ) -> Result<(), StoreError> {
-    let (ledger, store, number) = place;
-    visit((ledger, store), (ROW, number), after, &mut |rest, value| then(to_row(rest)?, value))
+    let (key_values, store, number) = place;
+    visit((key_values, store), (ROW, number), after, &mut |rest, value| then(to_row(rest)?, value))
 }
 
 /// Visits the rows of a source that are not applied, in order, after `after` if it is given.
@@ -117,25 +117,25 @@ pub(super) fn visit_unapplied(
     after: Option<&str>,
     then: &mut dyn FnMut(RowName) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let (ledger, store, number) = place;
-    visit((ledger, store), (UNAPPLIED, number), after, &mut |rest, _| Ok(then(to_row(rest)?)))
+    let (key_values, store, number) = place;
+    visit((key_values, store), (UNAPPLIED, number), after, &mut |rest, _| Ok(then(to_row(rest)?)))
 }
 
-/// Returns at most `most` rows of a source that were deleted before `until`, the oldest deletions first.
+/// Returns at most `max_count` rows of a source that were deleted before `until`, the oldest deletions first.
 pub(super) fn deleted_before(
-    (ledger, store, number): (&dyn KeyValues, StoreId, u64),
+    (key_values, store, number): (&dyn KeyValues, StoreId, u64),
     until: TimestampMs,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
     let from = beginning(DELETED, number);
     let mut found = Vec::new();
     let mut wrong = false;
     let until = [from.as_slice(), &until.0.to_be_bytes()].concat();
-    ledger.kept(store, &from, &until, &mut |key, _| {
+    key_values.kept(store, &from, &until, &mut |key, _| {
         let row = key.get(17..).and_then(|rest| RowName::kept(std::str::from_utf8(rest).ok()?));
         wrong = row.is_none();
         found.extend(row);
-        if wrong || found.len() >= most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if wrong || found.len() >= max_count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     if wrong {
         return Err(StoreError::Corrupt { place: "sources", what: "a key that is no deleted row's".into() });
@@ -143,18 +143,18 @@ pub(super) fn deleted_before(
     Ok(found)
 }
 
-/// Returns at most `most` keys that a source without rows still has, other than its own.
+/// Returns at most `max_count` keys that a source without rows still has, other than its own.
 pub fn leftovers(
-    (ledger, store, number): (&dyn KeyValues, StoreId, u64),
-    most: usize,
+    (key_values, store, number): (&dyn KeyValues, StoreId, u64),
+    max_count: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut found = Vec::new();
     for kind in [UNAPPLIED, DELETED, OWNERS] {
-        ledger.kept(store, &beginning(kind, number), &beginning(kind, number + 1), &mut |key, _| {
+        key_values.kept(store, &beginning(kind, number), &beginning(kind, number + 1), &mut |key, _| {
             found.push(key.to_vec());
-            if found.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if found.len() < max_count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        if found.len() >= most {
+        if found.len() >= max_count {
             break;
         }
     }
@@ -186,11 +186,11 @@ mod tests {
             relation: RelationName::new("viewer").unwrap(),
             subject: SubjectRef::new("group", "eng", "member").unwrap(),
         };
-        assert_eq!(LedgerKey::Source(&source).key(), b"scrm");
-        assert_eq!(LedgerKey::Row(7, &row).key(), b"r\0\0\0\0\0\0\0\x07t\x001");
-        assert_eq!(LedgerKey::Unapplied(7, &row).key(), b"u\0\0\0\0\0\0\0\x07t\x001");
-        assert_eq!(LedgerKey::Deleted(7, TimestampMs(9), &row).key(), b"t\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09t\x001");
-        let owners = LedgerKey::Owners(7, &tuple).key();
+        assert_eq!(SourceKey::Source(&source).key(), b"scrm");
+        assert_eq!(SourceKey::Row(7, &row).key(), b"r\0\0\0\0\0\0\0\x07t\x001");
+        assert_eq!(SourceKey::Unapplied(7, &row).key(), b"u\0\0\0\0\0\0\0\x07t\x001");
+        assert_eq!(SourceKey::Deleted(7, TimestampMs(9), &row).key(), b"t\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09t\x001");
+        let owners = SourceKey::Owners(7, &tuple).key();
         assert_eq!(owners, b"o\0\0\0\0\0\0\0\x07document\0plan\0viewer\0group\0eng\0member");
         assert!(is_leftover(&owners, 7) && !is_leftover(&owners, 8) && !is_leftover(b"scrm", 7));
     }

@@ -1,7 +1,7 @@
 //! Sources: relationships that follow the rows of a user's own databases. This module has their commands and their
 //! stored state.
 //!
-//! All data of a source lies in the [ledger](quorate_storage::store::KeyValues) of its store: see [`keys`].
+//! All data of a source lies in the [key-value table](quorate_storage::store::KeyValues) of its store: see [`keys`].
 //!
 //! Reads downward: `command` (the requests) → `state` (the record of a source) → `row` (the record of a row) → `keys`.
 
@@ -15,7 +15,7 @@ pub use command::{
     SourceReport, SweepStep,
 };
 pub use keys::leftovers;
-pub(super) use keys::{LedgerKey, is_leftover};
+pub(super) use keys::{SourceKey, is_leftover};
 pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
 pub(super) use row::{put_qualifiers, take_qualifiers};
 pub use state::{

@@ -15,15 +15,15 @@ use quorate_core::model::{
 };
 use quorate_storage::store::{KeyValues, StoreError};
 
-use super::keys::{self, LedgerKey};
+use super::keys::{self, SourceKey};
 
 const FORMAT: u8 = 1;
 const CAVEAT: u64 = 0b01;
 const EXPIRES: u64 = 0b10;
 /// The state of a deleted row.
-const GONE: u8 = 5;
+const DELETED_STATE: u8 = 5;
 /// The size limit for the row records of one command.
-const AT_ONCE_BYTES: usize = 4 << 20;
+const MAX_COMMAND_ROW_BYTES: usize = 4 << 20;
 
 /// A row as it was last sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl RowState {
 }
 
 impl Row {
-    /// Encodes the row for the ledger.
+    /// Encodes the row for the key-value table.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut to = Vec::with_capacity(96);
         to.push(FORMAT);
@@ -121,7 +121,7 @@ impl Row {
             RowState::Waits { .. } => 2,
             RowState::Failed { .. } => 3,
             RowState::Retried { .. } => 4,
-            RowState::Gone { .. } => GONE,
+            RowState::Gone { .. } => DELETED_STATE,
         };
         to.push(state);
         for number in [self.round, self.version.number, self.version.part] {
@@ -172,7 +172,7 @@ impl Row {
                         _ => RowState::Retried { reason, since },
                     }
                 }
-                GONE => RowState::Gone { since: TimestampMs(take_number(from)?) },
+                DELETED_STATE => RowState::Gone { since: TimestampMs(take_number(from)?) },
                 _ => return None,
             };
             Some(Self { round, version, state, content: from.to_vec() })
@@ -288,8 +288,13 @@ pub(crate) fn take_qualifiers(from: &mut &[u8]) -> Option<Qualifiers> {
 }
 
 /// One row of the source with this number.
-pub fn find_row(ledger: &dyn KeyValues, store: StoreId, number: u64, row: &RowName) -> Result<Option<Row>, StoreError> {
-    ledger.kept_under(store, &LedgerKey::Row(number, row).key())?.map(|bytes| Row::decode(&bytes)).transpose()
+pub fn find_row(
+    key_values: &dyn KeyValues,
+    store: StoreId,
+    number: u64,
+    row: &RowName,
+) -> Result<Option<Row>, StoreError> {
+    key_values.kept_under(store, &SourceKey::Row(number, row).key())?.map(|bytes| Row::decode(&bytes)).transpose()
 }
 
 /// Visits the rows of the source with this number in order, after `after` if it is given, until `visit` breaks.
@@ -307,7 +312,7 @@ pub fn unsent_rows(
     place: (&dyn KeyValues, StoreId, u64),
     after: Option<&str>,
     round: u64,
-    most: usize,
+    max_count: usize,
     looked_at: usize,
 ) -> Result<(Vec<RowName>, Option<RowName>), StoreError> {
     let mut found = Vec::new();
@@ -320,7 +325,7 @@ pub fn unsent_rows(
             bytes += record.len();
             found.push(name.clone());
         }
-        if found.len() < most && looked < looked_at && bytes < AT_ONCE_BYTES {
+        if found.len() < max_count && looked < looked_at && bytes < MAX_COMMAND_ROW_BYTES {
             return Ok(ControlFlow::Continue(()));
         }
         last = Some(name);
@@ -333,7 +338,7 @@ pub fn unsent_rows(
 fn is_unsent(record: &[u8], round: u64) -> Result<bool, StoreError> {
     let read = || {
         let ([format, state], mut rest) = record.split_first_chunk::<2>()?;
-        (*format == FORMAT).then_some(*state != GONE && take_number(&mut rest)? < round)
+        (*format == FORMAT).then_some(*state != DELETED_STATE && take_number(&mut rest)? < round)
     };
     read().ok_or_else(|| corrupt(record))
 }
@@ -342,16 +347,16 @@ fn corrupt(record: &[u8]) -> StoreError {
     StoreError::Corrupt { place: "rows", what: format!("a record of {} bytes", record.len()) }
 }
 
-/// Returns the names of at most `most` rows that are not applied.
+/// Returns the names of at most `max_count` rows that are not applied.
 pub fn unapplied_rows(
     place: (&dyn KeyValues, StoreId, u64),
     after: Option<&str>,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
     let mut found = Vec::new();
     keys::visit_unapplied(place, after, &mut |name| {
         found.push(name);
-        if found.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if found.len() < max_count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     Ok(found)
 }

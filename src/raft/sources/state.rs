@@ -8,7 +8,7 @@ use quorate_storage::store::{KeyValues, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::super::codec;
-use super::keys::LedgerKey;
+use super::keys::SourceKey;
 use super::{Row, RowState, keys};
 use crate::SourceTable;
 
@@ -123,7 +123,7 @@ impl SourceCounts {
 /// The stored state of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceState {
-    /// The number in its ledger keys: the index of the entry that registered it.
+    /// The number in its key-value table keys: the index of the entry that registered it.
     pub number: u64,
     /// The relations that it owns, sorted.
     pub relations: Vec<OwnedRelation>,
@@ -165,7 +165,7 @@ pub struct SourceState {
     pub confirmed: bool,
     /// The counts of its rows.
     pub counts: SourceCounts,
-    /// The schema by which all rows that wait for a schema were judged.
+    /// The schema by which all rows that wait for a schema were validated.
     pub judged_by: Option<Revision>,
 }
 
@@ -198,7 +198,7 @@ impl SourceState {
         }
     }
 
-    /// Encodes the state for the ledger.
+    /// Encodes the state for the key-value table.
     pub(crate) fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
@@ -227,18 +227,18 @@ impl SourceState {
 
 /// Finds the source of this name.
 pub fn find_source(
-    ledger: &dyn KeyValues,
+    key_values: &dyn KeyValues,
     store: StoreId,
     name: &SourceName,
 ) -> Result<Option<SourceState>, StoreError> {
-    ledger.kept_under(store, &LedgerKey::Source(name).key())?.map(|bytes| SourceState::decode(&bytes)).transpose()
+    key_values.kept_under(store, &SourceKey::Source(name).key())?.map(|bytes| SourceState::decode(&bytes)).transpose()
 }
 
 /// Returns the sources of a store, sorted by name.
-pub fn sources(ledger: &dyn KeyValues, store: StoreId) -> Result<Vec<(SourceName, SourceState)>, StoreError> {
+pub fn sources(key_values: &dyn KeyValues, store: StoreId) -> Result<Vec<(SourceName, SourceState)>, StoreError> {
     let (from, until) = keys::of_sources();
     let mut found = Vec::new();
-    ledger.kept(store, &from, &until, &mut |key, value| {
+    key_values.kept(store, &from, &until, &mut |key, value| {
         found.push((key[1..].to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     })?;
@@ -251,13 +251,13 @@ pub fn sources(ledger: &dyn KeyValues, store: StoreId) -> Result<Vec<(SourceName
     found.into_iter().map(read).collect()
 }
 
-/// Returns at most `most` rows that were deleted before `until`, the oldest deletions first.
+/// Returns at most `max_count` rows that were deleted before `until`, the oldest deletions first.
 pub fn tombstones(
     place: (&dyn KeyValues, StoreId, u64),
     until: TimestampMs,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
-    keys::deleted_before(place, until, most)
+    keys::deleted_before(place, until, max_count)
 }
 
 // The status of a source, for operators.

@@ -107,8 +107,8 @@ impl Graphs {
             }
         }
         let size = writer.size();
-        let mut fed = self.lock();
-        if fed.epoch != epoch {
+        let mut maintained = self.lock();
+        if maintained.epoch != epoch {
             return Ok(BackfillResult::Outdated);
         }
         if !state.has_store(store)? {
@@ -119,8 +119,8 @@ impl Graphs {
             return Ok(never(store, full));
         }
         let is_whole = writer.scope().is_all();
-        self.take_in(&mut fed, store, writer);
-        drop(fed);
+        self.add_graph(&mut maintained, store, writer);
+        drop(maintained);
         let relationships = size.relationships;
         let bytes = size.bytes;
         let took = begin.elapsed();

@@ -54,7 +54,7 @@ pub struct Graphs {
     begin: Instant,
     reached: GraphRevision,
     places: ArcSwap<HashMap<StoreId, Arc<StoreGraph>>>,
-    fed: Mutex<MaintainedGraphs>,
+    maintained: Mutex<MaintainedGraphs>,
     wanted: Mutex<VecDeque<StoreId>>,
     /// Called when there is something to fill or to drop.
     wake: Box<dyn Fn() + Send + Sync>,
@@ -68,9 +68,9 @@ impl Graphs {
         let reached = GraphRevision::default();
         reached.advance(state.applied());
         let places = ArcSwap::default();
-        let fed = Mutex::default();
+        let maintained = Mutex::default();
         let wanted = Mutex::default();
-        let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, places, fed, wanted, wake });
+        let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, places, maintained, wanted, wake });
         if graphs.are_on() {
             state.observe(Arc::clone(&graphs) as _);
         }
@@ -150,45 +150,45 @@ impl Graphs {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, MaintainedGraphs> {
-        self.fed.lock()
+        self.maintained.lock()
     }
 
     /// Adds a graph that holds everything up to [`Graphs::reached`].
-    pub(super) fn take_in(&self, fed: &mut MaintainedGraphs, store: StoreId, mut writer: GraphWriter) {
+    pub(super) fn add_graph(&self, maintained: &mut MaintainedGraphs, store: StoreId, mut writer: GraphWriter) {
         writer.publish(self.reached.revision());
         let graph = writer.graph();
         let bytes = writer.size().bytes;
-        self.let_go(fed, store);
-        fed.stores.insert(store, MaintainedGraph { writer, bytes });
-        fed.bytes += bytes;
+        self.drop_graph(maintained, store);
+        maintained.stores.insert(store, MaintainedGraph { writer, bytes });
+        maintained.bytes += bytes;
         self.show(store, Some(Some(graph)));
     }
 
-    fn let_go(&self, fed: &mut MaintainedGraphs, store: StoreId) {
-        if let Some(MaintainedGraph { writer, bytes }) = fed.stores.remove(&store) {
+    fn drop_graph(&self, maintained: &mut MaintainedGraphs, store: StoreId) {
+        if let Some(MaintainedGraph { writer, bytes }) = maintained.stores.remove(&store) {
             writer.end();
-            fed.bytes = fed.bytes.saturating_sub(bytes);
-            fed.gone.push(writer);
+            maintained.bytes = maintained.bytes.saturating_sub(bytes);
+            maintained.gone.push(writer);
         }
     }
 
     /// Takes the removed graphs, to be dropped.
     pub(super) fn take_removed(&self) -> Vec<GraphWriter> {
-        std::mem::take(&mut self.fed.lock().gone)
+        std::mem::take(&mut self.maintained.lock().gone)
     }
 
     /// Removes a graph that nobody has requested for `IDLE`, if there is one.
     pub(super) fn make_room(&self) -> bool {
-        let mut fed = self.fed.lock();
+        let mut maintained = self.maintained.lock();
         let places = self.places.load();
         let now = self.now();
         let is_idle = |store: &StoreId| {
             let asked_at = places.get(store).map_or(0, |place| place.asked_at.load(Ordering::Relaxed));
             asked_at + IDLE.as_secs() < now
         };
-        let idle = fed.stores.keys().copied().find(is_idle);
+        let idle = maintained.stores.keys().copied().find(is_idle);
         if let Some(idle) = idle {
-            self.let_go(&mut fed, idle);
+            self.drop_graph(&mut maintained, idle);
             self.show(idle, None);
         }
         idle.is_some()
@@ -196,13 +196,13 @@ impl Graphs {
 
     /// The bytes that all graphs take.
     pub(super) fn bytes(&self) -> usize {
-        self.fed.lock().bytes
+        self.maintained.lock().bytes
     }
 
     /// The bytes that all graphs take, and the number of relationships in them.
     pub fn size(&self) -> [usize; 2] {
-        let fed = self.fed.lock();
-        [fed.bytes, fed.stores.values().map(|kept| kept.writer.size().relationships).sum()]
+        let maintained = self.maintained.lock();
+        [maintained.bytes, maintained.stores.values().map(|kept| kept.writer.size().relationships).sum()]
     }
 
     /// Removes what readers find of a store that no longer exists.
@@ -213,10 +213,10 @@ impl Graphs {
 
 impl CommitObserver for Graphs {
     fn committed(&self, changes: Vec<CommittedChange>, applied: Revision) {
-        let mut fed = self.fed.lock();
+        let mut maintained = self.maintained.lock();
         let mut changed: Vec<StoreId> = Vec::new();
         for CommittedChange { store, at, change } in changes {
-            let Some(MaintainedGraph { writer, .. }) = fed.stores.get_mut(&store) else { continue };
+            let Some(MaintainedGraph { writer, .. }) = maintained.stores.get_mut(&store) else { continue };
             if Mutant::GraphMissesEntry.is_on() && at.index().is_multiple_of(32) {
                 continue;
             }
@@ -227,7 +227,7 @@ impl CommitObserver for Graphs {
                     Ok(())
                 }
                 StoreChange::DeleteStore => {
-                    self.let_go(&mut fed, store);
+                    self.drop_graph(&mut maintained, store);
                     self.show(store, None);
                     // So that the graph is dropped.
                     (self.wake)();
@@ -236,14 +236,14 @@ impl CommitObserver for Graphs {
             };
             if let Err(full) = taken {
                 log_warn!(%store, %full, "the graph in memory is filled again");
-                self.let_go(&mut fed, store);
+                self.drop_graph(&mut maintained, store);
                 self.want(store);
             } else if changed.last() != Some(&store) {
                 changed.push(store);
             }
         }
         for store in changed {
-            let MaintainedGraphs { stores, bytes, .. } = &mut *fed;
+            let MaintainedGraphs { stores, bytes, .. } = &mut *maintained;
             let Some(kept) = stores.get_mut(&store) else { continue };
             kept.writer.publish(applied);
             let before = std::mem::replace(&mut kept.bytes, kept.writer.size().bytes);
@@ -251,7 +251,7 @@ impl CommitObserver for Graphs {
             if *bytes > self.budget {
                 // A refilled graph has no names of deleted objects, and holds no more than has room.
                 log_info!(%store, "the graph in memory has exceeded its budget, and is filled again");
-                self.let_go(&mut fed, store);
+                self.drop_graph(&mut maintained, store);
                 self.want(store);
             }
         }
@@ -260,11 +260,11 @@ impl CommitObserver for Graphs {
 
     /// Removes all graphs.
     fn replaced(&self, applied: Revision) {
-        let mut fed = self.fed.lock();
-        fed.epoch += 1;
-        let stores: Vec<StoreId> = fed.stores.keys().copied().collect();
+        let mut maintained = self.maintained.lock();
+        maintained.epoch += 1;
+        let stores: Vec<StoreId> = maintained.stores.keys().copied().collect();
         for store in stores {
-            self.let_go(&mut fed, store);
+            self.drop_graph(&mut maintained, store);
         }
         // Both under one lock, as in `want`: a store in `places` that is not in `wanted` would never be filled.
         let mut wanted = self.wanted.lock();
@@ -272,7 +272,7 @@ impl CommitObserver for Graphs {
         self.places.store(Arc::default());
         drop(wanted);
         self.reached.advance(applied);
-        drop(fed);
+        drop(maintained);
         (self.wake)();
     }
 }

@@ -18,7 +18,7 @@ use crate::store::{
 };
 
 const OTHER: StoreId = StoreId::new(7);
-const ROOM: usize = 64 << 20;
+const MAX_GRAPH_BYTES: usize = 64 << 20;
 
 fn rev(index: u64) -> Revision {
     Revision::new(index)
@@ -208,7 +208,7 @@ proptest! {
         meanwhile in prop::collection::vec(prop::collection::vec(entry(), 0..4), 0..6),
         fill_at in 0..5_usize,
     ) {
-        check(&batches, fill_at, &meanwhile, ROOM);
+        check(&batches, fill_at, &meanwhile, MAX_GRAPH_BYTES);
     }
 }
 
@@ -249,7 +249,7 @@ fn off_it_holds_nothing() {
 
 #[test]
 fn what_nobody_waits_for_is_given_up() {
-    let store = graphed(MemoryStore::new(), ROOM);
+    let store = graphed(MemoryStore::new(), MAX_GRAPH_BYTES);
     begun(&store.state);
     write(&store.state, &some(0..30));
     store.graphs.fill_soon(StoreId::DEFAULT);
@@ -261,7 +261,7 @@ fn what_nobody_waits_for_is_given_up() {
 
 #[test]
 fn a_deleted_store_leaves_nothing() {
-    let store = graphed(MemoryStore::new(), ROOM);
+    let store = graphed(MemoryStore::new(), MAX_GRAPH_BYTES);
     let other = begun(&store.state);
     write(&store.state, &some(0..60));
     let held = |store: &GraphedStore<MemoryStore>| store.graphs.size()[1];
@@ -286,7 +286,7 @@ fn the_memory_of_a_deleted_store_is_freed_without_waiting_for_another() {
     let (woken, told) = std::sync::mpsc::channel();
     let wake = Box::new(move || woken.send(()).unwrap());
     let state = MemoryStore::new();
-    let store = GraphedStore { graphs: Graphs::follow(&state, ROOM, wake), state };
+    let store = GraphedStore { graphs: Graphs::follow(&state, MAX_GRAPH_BYTES, wake), state };
     let other = begun(&store.state);
     store.graphs.fill_soon(OTHER);
     store.fill_all();
@@ -302,7 +302,7 @@ fn the_memory_of_a_deleted_store_is_freed_without_waiting_for_another() {
 fn an_installed_snapshot_is_seen_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let open = |name: &str| RocksStore::open(&dir.path().join(name), StoreOptions::default()).unwrap();
-    let store = graphed(open("here"), ROOM);
+    let store = graphed(open("here"), MAX_GRAPH_BYTES);
     let ahead = open("there");
     begun(&store.state);
     begun(&ahead);

@@ -117,7 +117,7 @@ impl World {
             }
             ToPoint::Check => self.check(who),
             ToPoint::Answer(check) => self.answer(who, check),
-            ToPoint::FromBelow(from, what) => self.heard_from_below(who, from, what),
+            ToPoint::FromBelow(from, what) => self.on_downstream_message(who, from, what),
             // Lost on the way.
             ToPoint::Granted(..) | ToPoint::Registered(_) | ToPoint::Fenced if self.is_cut(who.point) => {}
             ToPoint::Granted(number, lease) => {
@@ -221,7 +221,7 @@ pub(super) fn above(point: usize) -> Option<usize> {
 
 impl World {
     /// Handles a message from a downstream point at its relay.
-    pub(super) fn heard_from_below(&mut self, relay: ProcessId, from: ProcessId, what: ToNode) {
+    pub(super) fn on_downstream_message(&mut self, relay: ProcessId, from: ProcessId, what: ToNode) {
         let now = self.clock_of_point(relay.point);
         let process = &mut self.processes[relay.point];
         let answer = match what {

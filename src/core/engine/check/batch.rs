@@ -93,7 +93,7 @@ impl<'a> SubjectChecks<'a> {
         member: MemberId,
         object: &ObjectId,
         budget: &Budget,
-        room: ExplanationLimits,
+        explanation_limits: ExplanationLimits,
     ) -> Result<(CheckOutcome, Explanation), CheckError> {
         let outcome = self.decide(member, object, budget)?;
         let verdict = match &outcome.decision {
@@ -101,7 +101,7 @@ impl<'a> SubjectChecks<'a> {
             Decision::Denied => Verdict::False,
             Decision::Conditional { .. } => Verdict::Open,
         };
-        let explanation = self.fresh().ranked().explain(member, object, verdict, budget, room);
+        let explanation = self.fresh().ranked().explain(member, object, verdict, budget, explanation_limits);
         Ok((outcome, explanation))
     }
 

@@ -214,7 +214,7 @@ fn the_object_itself_is_a_subject() {
 }
 
 #[test]
-fn items_of_a_bulk_check_are_judged_each_in_its_own_context() {
+fn items_of_a_bulk_check_are_evaluated_each_in_its_own_context() {
     let bench = Fixture::new(documents(), &OPEN);
     let key = tuple("doc:x#a_and_b@user:u");
     let contexts = ["{}", r#"{"a":true}"#, r#"{"a":true,"b":true}"#, r#"{"b":false}"#, r#"{"a":true}"#];

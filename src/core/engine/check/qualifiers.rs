@@ -87,7 +87,11 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     /// Whether a tuple counts; `None` if it has expired, and so is ignored.
-    pub(super) fn judge(&mut self, qualifiers: &Qualifiers, meter: &mut Meter) -> Result<Option<Verdict>, CheckError> {
+    pub(super) fn evaluate(
+        &mut self,
+        qualifiers: &Qualifiers,
+        meter: &mut Meter,
+    ) -> Result<Option<Verdict>, CheckError> {
         if qualifiers.expired(self.check_context.now) {
             return Ok(None);
         }
@@ -97,13 +101,13 @@ impl<'a> QualifierEvaluator<'a> {
             self.verdicts.get(&caveat.name).and_then(|by_context| by_context.get(&caveat.context_json)).copied();
         let verdict = match known {
             Some(verdict) => verdict,
-            None => self.judge_anew(caveat, meter)?,
+            None => self.evaluate_caveat(caveat, meter)?,
         };
         self.met_open |= verdict == Verdict::Open;
         Ok(Some(verdict))
     }
 
-    fn judge_anew(&mut self, caveat: &CaveatUse, meter: &mut Meter) -> Result<Verdict, CheckError> {
+    fn evaluate_caveat(&mut self, caveat: &CaveatUse, meter: &mut Meter) -> Result<Verdict, CheckError> {
         let verdict = match self.evaluate(caveat, meter)? {
             Ok(CaveatOutcome::True) => Verdict::True,
             Ok(CaveatOutcome::False) => Verdict::False,
@@ -130,7 +134,7 @@ impl<'a> QualifierEvaluator<'a> {
 
     /// A tuple as an explanation shows it.
     pub(super) fn explain(&mut self, row: TupleRow, meter: &mut Meter) -> Result<TupleProof, CheckError> {
-        let verdict = self.judge(&row.tuple.qualifiers, meter)?;
+        let verdict = self.evaluate(&row.tuple.qualifiers, meter)?;
         let caveat = row.tuple.qualifiers.caveat.as_ref();
         let caveat = caveat.map(|caveat| self.explain_caveat(caveat, meter)).transpose()?;
         Ok(TupleProof {

@@ -76,7 +76,8 @@ impl<'a> Reader<'a> {
     pub(super) fn is_named(&mut self, node: Node) -> Result<bool, CheckError> {
         let Some(named) = self.held.named(node.member) else { return Ok(false) };
         for qualifiers in named.iter().filter_map(|objects| objects.get(&node.object)) {
-            if qualifiers.caveat.is_none() && self.conditions.judge(qualifiers, &mut self.meter)? == Some(Verdict::True)
+            if qualifiers.caveat.is_none()
+                && self.conditions.evaluate(qualifiers, &mut self.meter)? == Some(Verdict::True)
             {
                 return Ok(true);
             }
@@ -88,7 +89,7 @@ impl<'a> Reader<'a> {
     fn held(&mut self, node: Node) -> Result<Option<bool>, CheckError> {
         let Some(named) = self.held.named(node.member) else { return Ok(None) };
         for qualifiers in named.iter().filter_map(|objects| objects.get(&node.object)) {
-            let verdict = self.conditions.judge(qualifiers, &mut self.meter)?;
+            let verdict = self.conditions.evaluate(qualifiers, &mut self.meter)?;
             if verdict.is_some_and(|verdict| verdict.counts(node.mode)) {
                 return Ok(Some(true));
             }
@@ -195,7 +196,7 @@ impl<'a> Reader<'a> {
         let Some(qualifiers) = found.filter(|found| relation.accepts(names_of(own), found)) else {
             return Ok(None);
         };
-        let verdict = self.conditions.judge(&qualifiers, &mut self.meter)?;
+        let verdict = self.conditions.evaluate(&qualifiers, &mut self.meter)?;
         Ok(verdict.map(|verdict| (verdict, qualifiers)))
     }
 
@@ -242,7 +243,9 @@ impl<'a> Reader<'a> {
             if !relation.accepts((row.subject_type, row.subject_id, row.subject_relation), row.qualifiers) {
                 return Ok(ControlFlow::Continue(()));
             }
-            let Some(verdict) = conditions.judge(row.qualifiers, meter)? else { return Ok(ControlFlow::Continue(())) };
+            let Some(verdict) = conditions.evaluate(row.qualifiers, meter)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
             let to = Node { member, object: intern(objects, row)?, mode: node.mode };
             Ok(visit(TupleEdge { to: Some(to), verdict, qualifiers: row.qualifiers }))
         };
@@ -272,7 +275,9 @@ impl<'a> Reader<'a> {
                 return Ok(ControlFlow::Continue(()));
             }
             let target = accepted.and_then(|hop| hop.target);
-            let Some(verdict) = conditions.judge(row.qualifiers, meter)? else { return Ok(ControlFlow::Continue(())) };
+            let Some(verdict) = conditions.evaluate(row.qualifiers, meter)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
             let to = match target {
                 None => None,
                 Some(member) => Some(Node { member, object: intern(objects, row)?, mode: node.mode }),

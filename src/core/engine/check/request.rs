@@ -57,7 +57,7 @@ pub fn explain(
     now: TimestampMs,
     suspended: &SuspendedSubjects,
     budget: &Budget,
-    room: ExplanationLimits,
+    explanation_limits: ExplanationLimits,
 ) -> Result<(CheckOutcome, Explanation), CheckError> {
     let member = resource_member(plan, &item.resource, &item.permission)?;
     let subject = (&item.subject, subject_kind(plan, &item.subject)?);
@@ -65,7 +65,12 @@ pub fn explain(
         return Ok((suspension::DENIED, suspension::explanation(plan, item, start)));
     }
     let check_context = CheckContext { now, context: item.context.clone(), suspended: suspended.clone() };
-    SubjectChecks::of(plan, view, subject, &check_context).explain(member, &item.resource.object_id, budget, room)
+    SubjectChecks::of(plan, view, subject, &check_context).explain(
+        member,
+        &item.resource.object_id,
+        budget,
+        explanation_limits,
+    )
 }
 
 /// Whether a call in the permission of `item` holds by itself, as it would for granting.

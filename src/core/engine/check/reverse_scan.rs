@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_named_somewhere_is_judged_as_if_each_were_asked() {
+    fn who_is_named_somewhere_is_evaluated_as_if_each_were_asked() {
         let schema = SchemaText::with_users()
             .caveat("if_a", "a", "a")
             .definition("folder")

@@ -320,7 +320,7 @@ fn an_exclusion_in_a_cycle_with_itself_is_an_error_and_never_an_allow() {
 }
 
 #[test]
-fn an_exclusion_beside_a_cycle_is_judged_when_the_cycle_is_closed() {
+fn an_exclusion_beside_a_cycle_is_evaluated_when_the_cycle_is_closed() {
     let bench = Fixture::new(
         guarded_folders(),
         &[

@@ -50,7 +50,7 @@ pub(super) struct ResourceWalk {
     walked_at: TimestampMs,
     seen: HashSet<(MemberId, ObjectId)>,
     nodes: VecDeque<Node>,
-    ways: VecDeque<PendingScan>,
+    pending_scans: VecDeque<PendingScan>,
     candidates: VecDeque<Candidate>,
     /// Whether the scans from calls are still to begin. That takes the view.
     has_calls_left: bool,
@@ -71,7 +71,7 @@ impl ResourceWalk {
             walked_at,
             seen: HashSet::new(),
             nodes: VecDeque::new(),
-            ways: VecDeque::new(),
+            pending_scans: VecDeque::new(),
             candidates: VecDeque::new(),
             has_calls_left: false,
         };
@@ -101,14 +101,14 @@ impl ResourceWalk {
         for (to, itself, wildcard) in self.backward.begins(plan, kind) {
             // The tuples that name a userset are found from the userset itself.
             if itself && subject.relation.is_none() {
-                self.ways.push_back(PendingScan {
+                self.pending_scans.push_back(PendingScan {
                     scan: Scan::naming(plan, to, subject),
                     to,
                     certain: CertainUntil::ALWAYS,
                 });
             }
             if wildcard {
-                self.ways.push_back(PendingScan {
+                self.pending_scans.push_back(PendingScan {
                     scan: Scan::naming(plan, to, &everyone),
                     to,
                     certain: CertainUntil::ALWAYS,
@@ -125,7 +125,7 @@ impl ResourceWalk {
 
     /// Whether nothing is left.
     pub(super) fn is_over(&self) -> bool {
-        !self.has_calls_left && self.candidates.is_empty() && self.ways.is_empty() && self.nodes.is_empty()
+        !self.has_calls_left && self.candidates.is_empty() && self.pending_scans.is_empty() && self.nodes.is_empty()
     }
 
     /// Takes a step: reads a piece of one scan, or begins the scans from one member. False if nothing is left.
@@ -139,11 +139,11 @@ impl ResourceWalk {
         if std::mem::take(&mut self.has_calls_left) {
             for (to, call) in self.backward.calls() {
                 let scan = attribute_scans::of_objects(plan, *to, call.as_ref(), checks, spent)?;
-                self.ways.extend(scan.map(|scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER }));
+                self.pending_scans.extend(scan.map(|scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER }));
             }
             return Ok(true);
         }
-        if let Some(mut way) = self.ways.pop_front() {
+        if let Some(mut way) = self.pending_scans.pop_front() {
             let walked_at = self.walked_at;
             let relation = way.scan.relation();
             let more = way.scan.piece(view, spent, &mut |row| {
@@ -157,7 +157,7 @@ impl ResourceWalk {
                 Ok(())
             })?;
             if more {
-                self.ways.push_front(way);
+                self.pending_scans.push_front(way);
             }
             spent.seen(self.seen.len())?;
             return Ok(true);
@@ -165,7 +165,7 @@ impl ResourceWalk {
         match self.nodes.pop_front() {
             None => Ok(false),
             Some(node) => {
-                self.lead_on(plan, &node);
+                self.follow_edges(plan, &node);
                 Ok(true)
             }
         }
@@ -183,7 +183,7 @@ impl ResourceWalk {
         }
     }
 
-    fn lead_on(&mut self, plan: &Plan, node: &Node) {
+    fn follow_edges(&mut self, plan: &Plan, node: &Node) {
         let backward = Arc::clone(&self.backward);
         for lead in backward.leads(node.member) {
             let certain = if lead.suffices { node.certain } else { CertainUntil::NEVER };
@@ -196,7 +196,11 @@ impl ResourceWalk {
                 ReverseEdgeKind::Arrow { tupleset, relation } => (*tupleset, relation.clone()),
             };
             let subject = SubjectRef { object: object_of(plan, node.member, &node.object), relation };
-            self.ways.push_back(PendingScan { scan: Scan::naming(plan, scanned, &subject), to: lead.to, certain });
+            self.pending_scans.push_back(PendingScan {
+                scan: Scan::naming(plan, scanned, &subject),
+                to: lead.to,
+                certain,
+            });
         }
     }
 }

@@ -111,7 +111,7 @@ pub(super) struct SubjectWalk {
     /// The scans of attributes that were begun.
     attribute_scans: HashSet<TupleFilter>,
     nodes: VecDeque<Node>,
-    ways: VecDeque<PendingScan>,
+    pending_scans: VecDeque<PendingScan>,
     candidates: VecDeque<Candidate>,
 }
 
@@ -140,7 +140,7 @@ impl SubjectWalk {
             seen: HashSet::new(),
             attribute_scans: HashSet::new(),
             nodes: VecDeque::new(),
-            ways: VecDeque::new(),
+            pending_scans: VecDeque::new(),
             candidates: VecDeque::new(),
         };
         let status = Status { given: true, certain: CertainUntil::ALWAYS, rest: None };
@@ -165,7 +165,7 @@ impl SubjectWalk {
 
     /// Whether nothing is left.
     pub(super) fn is_over(&self) -> bool {
-        self.candidates.is_empty() && self.ways.is_empty() && self.nodes.is_empty()
+        self.candidates.is_empty() && self.pending_scans.is_empty() && self.nodes.is_empty()
     }
 
     /// Takes a step: reads a piece of one scan, or begins the scans from one member. False if nothing is left.
@@ -176,7 +176,7 @@ impl SubjectWalk {
         unnamed: &mut SubjectChecks<'a>,
         spent: &mut LookupMeter,
     ) -> Result<bool, LookupError> {
-        if let Some(mut way) = self.ways.pop_front() {
+        if let Some(mut way) = self.pending_scans.pop_front() {
             let walked_at = self.walked_at;
             let relation = way.scan.relation();
             let more = way.scan.piece(view, spent, &mut |row| {
@@ -197,7 +197,7 @@ impl SubjectWalk {
                 Ok(())
             })?;
             if more {
-                self.ways.push_front(way);
+                self.pending_scans.push_front(way);
             }
             spent.seen(self.seen.len() + self.attribute_scans.len())?;
             return Ok(true);
@@ -205,7 +205,7 @@ impl SubjectWalk {
         match self.nodes.pop_front() {
             None => Ok(false),
             Some(node) => {
-                self.lead_on(&mut Turn { plan, unnamed, spent }, &node)?;
+                self.follow_edges(&mut Turn { plan, unnamed, spent }, &node)?;
                 Ok(true)
             }
         }
@@ -253,7 +253,7 @@ impl SubjectWalk {
         }
     }
 
-    fn lead_on<'a>(&mut self, with: &mut Turn<'_, 'a>, node: &Node) -> Result<(), LookupError> {
+    fn follow_edges<'a>(&mut self, with: &mut Turn<'_, 'a>, node: &Node) -> Result<(), LookupError> {
         let plan = with.plan;
         match &plan.member(node.member).body {
             Body::Relation(relation) => self.scan_subjects(plan, relation, node),
@@ -356,7 +356,7 @@ impl SubjectWalk {
         for object_type in types {
             let name = plan.type_name(object_type);
             let scan = Scan::held(plan, node.member, &node.object, Some(name));
-            self.ways.push_back(PendingScan { scan, rows: rows.clone(), status: node.status.clone() });
+            self.pending_scans.push_back(PendingScan { scan, rows: rows.clone(), status: node.status.clone() });
         }
     }
 
@@ -397,7 +397,7 @@ impl SubjectWalk {
         let at = (at.member, &at.object);
         for scan in attribute_scans::of_subjects(with.plan, call, at, subject_type, with.unnamed, with.spent)? {
             if self.attribute_scans.insert(scan.filter().clone()) {
-                self.ways.push_back(PendingScan { scan, rows: Rows::Holders, status: status.doubtful() });
+                self.pending_scans.push_back(PendingScan { scan, rows: Rows::Holders, status: status.doubtful() });
             }
         }
         Ok(())
@@ -421,7 +421,7 @@ impl SubjectWalk {
 
     fn arrow(&mut self, plan: &Plan, arrow: &Arrow, at: &Node, status: &Status) {
         let scan = Scan::held(plan, arrow.tupleset, &at.object, None);
-        self.ways.push_back(PendingScan { scan, rows: Rows::Hops(arrow.clone()), status: status.clone() });
+        self.pending_scans.push_back(PendingScan { scan, rows: Rows::Hops(arrow.clone()), status: status.clone() });
     }
 }
 

@@ -77,7 +77,7 @@ struct SubjectEvidence {
     /// What a subject that is not sure must have besides, if nothing else is in doubt.
     rest: Option<Arc<Residual>>,
     /// Whether it was checked, and returned if it has the permission.
-    judged: bool,
+    is_decided: bool,
 }
 
 #[derive(Debug)]
@@ -89,7 +89,7 @@ enum Stage {
     /// A wildcard grants it, with this decision: all subjects are gathered before the first is checked.
     Gathering(Decision),
     /// The gathered subjects are checked, the last one first.
-    Judging { everyone: Decision, left: Vec<ObjectId>, excluded: Vec<ExcludedSubject> },
+    Deciding { everyone: Decision, left: Vec<ObjectId>, excluded: Vec<ExcludedSubject> },
     /// Everything was returned.
     Done,
 }
@@ -149,7 +149,7 @@ impl SubjectLookup {
         match self.stage {
             Stage::Done => true,
             Stage::ByName => self.walk.is_over(),
-            Stage::New | Stage::Gathering(_) | Stage::Judging { .. } => false,
+            Stage::New | Stage::Gathering(_) | Stage::Deciding { .. } => false,
         }
     }
 
@@ -169,7 +169,7 @@ impl SubjectLookup {
             }
             Stage::ByName => self.by_name(plan, view, checks, unnamed),
             Stage::Gathering(everyone) => self.gather(plan, view, unnamed, everyone),
-            Stage::Judging { everyone, left, excluded } => self.judge(checks, everyone, left, excluded),
+            Stage::Deciding { everyone, left, excluded } => self.decide_candidates(checks, everyone, left, excluded),
             Stage::Done => Ok(None),
         }
     }
@@ -209,7 +209,7 @@ impl SubjectLookup {
                 continue;
             }
             self.spent.seen(self.met.len())?;
-            if mem::replace(&mut self.met.entry(object.clone()).or_default().judged, true) {
+            if mem::replace(&mut self.met.entry(object.clone()).or_default().is_decided, true) {
                 continue;
             }
             let is_certain = status.certain.at(self.check_context.now);
@@ -237,7 +237,7 @@ impl SubjectLookup {
                 if self.walk.step(plan, view, unnamed, &mut self.spent)? {
                     continue;
                 }
-                self.stage = self.judging(everyone);
+                self.stage = self.deciding_stage(everyone);
                 return Ok(Some(Vec::new()));
             };
             self.spent.seen(self.met.len())?;
@@ -254,13 +254,13 @@ impl SubjectLookup {
         Ok(Some(Vec::new()))
     }
 
-    fn judging(&self, everyone: Decision) -> Stage {
+    fn deciding_stage(&self, everyone: Decision) -> Stage {
         let mut left: Vec<ObjectId> = self.met.keys().cloned().collect();
         left.sort_unstable_by(|a, b| b.cmp(a));
-        Stage::Judging { everyone, left, excluded: Vec::new() }
+        Stage::Deciding { everyone, left, excluded: Vec::new() }
     }
 
-    fn judge(
+    fn decide_candidates(
         &mut self,
         checks: &mut ResourceChecks<'_>,
         everyone: Decision,
@@ -275,7 +275,7 @@ impl SubjectLookup {
                     self.holds_until = None;
                     self.stage = match self.decide(checks, ObjectId::wildcard(), None)? {
                         Decision::Denied => Stage::Done,
-                        everyone @ (Decision::Allowed | Decision::Conditional { .. }) => self.judging(everyone),
+                        everyone @ (Decision::Allowed | Decision::Conditional { .. }) => self.deciding_stage(everyone),
                     };
                     return Ok(Some(found));
                 }
@@ -292,11 +292,11 @@ impl SubjectLookup {
                 excluded.push(ExcludedSubject { id: id.clone(), missing });
             }
             let given = given && decision != Decision::Denied;
-            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().judged, true) {
+            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_decided, true) {
                 found.push(FoundSubject { id, decision, excluded: Vec::new() });
             }
         }
-        self.stage = Stage::Judging { everyone, left, excluded };
+        self.stage = Stage::Deciding { everyone, left, excluded };
         Ok(Some(found))
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::error::{ModelError, ModelRule, RuleViolation, of_conditions};
 use super::model::{Condition, Model, Restriction, Subjects, Userset, is_json};
 use super::names::{NamedRelation, Names};
-use super::validate::judge;
+use super::validate::validate;
 use crate::caveat::{Caveat, CompileError, Dialect};
 use crate::model::{CaveatName, RelationName};
 use crate::schema::validate::MAX_PATTERNS_BYTES;
@@ -18,7 +18,7 @@ use crate::schema::{
 impl Model {
     /// The schema of the model, if the model is valid.
     pub fn compile(&self) -> Result<Schema, ModelError> {
-        let names = judge(self).map_err(|fault| fault.locate(&self.files))?;
+        let names = validate(self).map_err(|fault| fault.locate(&self.files))?;
         let caveats = self.caveats(&names)?;
         let mut definitions = BTreeMap::new();
         let mut outline = SchemaLayout::default();

@@ -12,7 +12,7 @@ use super::names::{NamedRelation, Names, RelationId};
 use crate::model::limits;
 
 /// The names of `model`, if it is valid. Otherwise the error is about the first faulty relation in the text.
-pub(super) fn judge(model: &Model) -> Result<Names<'_>, RuleViolation> {
+pub(super) fn validate(model: &Model) -> Result<Names<'_>, RuleViolation> {
     let At { value: version, place } = &model.schema_version;
     if !["1.1", "1.2"].contains(&version.as_str()) {
         let shown: String = version.chars().take(80).collect();
@@ -23,11 +23,11 @@ pub(super) fn judge(model: &Model) -> Result<Names<'_>, RuleViolation> {
         return Err(RuleViolation::new(ModelRule::Missing, *place, "the model has no types: define at least one"));
     }
     let names = Names::of(model)?;
-    let judging = Validator { tuplesets: tuplesets(&names), names: &names };
+    let validator = Validator { tuplesets: tuplesets(&names), names: &names };
     let mut ways = 0;
     for (id, named) in names.relations.iter().enumerate() {
         for leaf in named.relation.userset.leaves() {
-            ways += judging.leaf(named, leaf)?;
+            ways += validator.leaf(named, leaf)?;
             if ways > limits::ARROW_TARGETS {
                 let message = format!(
                     "`from` has more than {} possible targets in this model; allow fewer types in the relations after \
@@ -38,7 +38,7 @@ pub(super) fn judge(model: &Model) -> Result<Names<'_>, RuleViolation> {
             }
         }
         operators(named, &named.relation.userset)?;
-        judging.restrictions(id, named)?;
+        validator.restrictions(id, named)?;
     }
     if let Some((id, place)) = cycles::circle(&names) {
         let message = format!("relation {} is computed from itself (a potential loop)", shown(&names.relations[id]));

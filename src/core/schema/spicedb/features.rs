@@ -17,13 +17,13 @@ impl Feature {
         [Self::Attributes, Self::Expiration, Self::Import, Self::Partial, Self::Itself, Self::Typechecking];
 
     /// The feature that `use word` enables.
-    pub(super) fn of_word(word: &str) -> Option<Self> {
+    pub(super) fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|feature| feature.word() == word)
     }
 
     /// Whether `word` begins a statement once its feature is enabled.
     pub(super) fn begins_statement(word: &str) -> bool {
-        matches!(Self::of_word(word), Some(Self::Import | Self::Partial))
+        matches!(Self::from_word(word), Some(Self::Import | Self::Partial))
     }
 
     /// What follows `use`.

@@ -9,7 +9,7 @@ use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::refused;
 use crate::sources::{
-    Ingest, LedgerKey, Phase, Row, RowChange, RowState, RowUpdate, SourceLeaseToken, SourceRefusal, SourceReport,
+    Ingest, Phase, Row, RowChange, RowState, RowUpdate, SourceKey, SourceLeaseToken, SourceRefusal, SourceReport,
     SourceState,
 };
 use crate::{FeatureLevel, Outcome};
@@ -31,12 +31,12 @@ pub(in crate::apply) fn ingest<B: StateBatch>(
     let Some(mut draft) = ChangeSet::read(batch, ingest.store, &ingest.source)? else {
         return Ok(refused(SourceRefusal::Unknown));
     };
-    if let Some(refusal) = judge(&draft.state, ingest) {
+    if let Some(refusal) = refusal_of(&draft.state, ingest) {
         return Ok(refused(refusal));
     }
     if Mutant::PositionAlone.is_on() {
         draft.state.position.clone_from(&ingest.to);
-        batch.put_ledger(ingest.store, &LedgerKey::Source(&ingest.source).key(), Some(&draft.state.encode()))?;
+        batch.put_ledger(ingest.store, &SourceKey::Source(&ingest.source).key(), Some(&draft.state.encode()))?;
     }
     if let Some(revision) = ingest.schema_revision
         && let Some(refusal) = preconditions::schema(batch, ingest.store, Some(revision))?
@@ -65,7 +65,7 @@ pub(in crate::apply) fn ingest<B: StateBatch>(
 }
 
 /// Refuses a sender that does not hold the source, or that does not know its read position.
-fn judge(state: &SourceState, ingest: &Ingest) -> Option<SourceRefusal> {
+fn refusal_of(state: &SourceState, ingest: &Ingest) -> Option<SourceRefusal> {
     if let Some(refusal) = session(state, &ingest.session) {
         return Some(refusal);
     }
@@ -144,14 +144,14 @@ fn advance(state: &mut SourceState, context: CommandContext<'_>, ingest: &Ingest
     if let Some(progress) = &ingest.progress {
         state.progress.clone_from(progress);
     }
-    heard(state, context);
+    record_heartbeat(state, context);
     if had_none {
         state.judged_by = ingest.schema_revision;
     }
 }
 
 /// Records that the holder was heard from just now.
-pub(super) fn heard(state: &mut SourceState, context: CommandContext<'_>) {
+pub(super) fn record_heartbeat(state: &mut SourceState, context: CommandContext<'_>) {
     state.heard_at = context.now;
     state.lapses_at = TimestampMs(context.now.0.saturating_add(state.hold_ms));
 }

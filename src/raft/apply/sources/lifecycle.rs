@@ -9,11 +9,11 @@ use quorate_storage::store::{StateBatch, StoreError};
 use super::super::applier::CommandContext;
 use super::super::preconditions;
 use super::change_set::ChangeSet;
-use super::ingest::{heard, session};
+use super::ingest::{record_heartbeat, session};
 use super::ownership::{self, SourceTable};
 use super::{reconcile, refused};
 use crate::sources::{
-    ChangeSource, LedgerKey, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowState, SourceChange,
+    ChangeSource, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowState, SourceChange, SourceKey,
     SourceLeaseToken, SourceRefusal, SourceReport, SourceState, is_leftover,
 };
 use crate::{FeatureLevel, Outcome};
@@ -167,7 +167,7 @@ fn open(state: &mut SourceState, context: CommandContext<'_>, by: &OpenSource) -
     (state.hold_ms, state.cluster) = (by.hold_ms, by.cluster);
     state.mapping.clone_from(&by.mapping);
     state.lineage.clone_from(&by.lineage);
-    heard(state, context);
+    record_heartbeat(state, context);
     None
 }
 
@@ -182,7 +182,7 @@ fn retry<B: StateBatch>(
     for (name, row) in accepted.iter().chain(handed_back).zip(known) {
         let Some(row) = row else { continue };
         let state = match row.state.clone() {
-            RowState::Unaccepted { tuples, .. } if gives_its_own(&draft.state, &tuples) => RowState::Applied(tuples),
+            RowState::Unaccepted { tuples, .. } if owns_relations(&draft.state, &tuples) => RowState::Applied(tuples),
             RowState::Failed { reason, since } => RowState::Retried { reason, since },
             // The row was sent again in the meantime.
             RowState::Unaccepted { .. }
@@ -198,7 +198,7 @@ fn retry<B: StateBatch>(
 }
 
 /// Whether the source still owns the relations of all these tuples.
-fn gives_its_own(state: &SourceState, tuples: &[Tuple]) -> bool {
+fn owns_relations(state: &SourceState, tuples: &[Tuple]) -> bool {
     tuples.iter().all(|Tuple { key, .. }| {
         let owned = state.owned(key.resource.object_type.as_str(), key.relation.as_str());
         owned.is_some_and(|owned| !owned.leaving)
@@ -257,7 +257,7 @@ fn remove<B: StateBatch>(
         batch.put_ledger(store, key, None)?;
     }
     if is_empty {
-        batch.put_ledger(store, &LedgerKey::Source(source).key(), None)?;
+        batch.put_ledger(store, &SourceKey::Source(source).key(), None)?;
         ownership::set(batch, table, store, source, std::iter::empty())?;
         report.finished = true;
     }

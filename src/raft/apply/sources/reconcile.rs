@@ -7,7 +7,7 @@ use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::applier::CommandContext;
 use super::change_set::ChangeSet;
-use super::ingest::{heard, is_kept, session};
+use super::ingest::{is_kept, record_heartbeat, session};
 use super::ownership::{self, SourceTable};
 use super::reference_counts::remove_strays;
 use crate::sources::{Phase, Row, RowState, SourceLeaseToken, SourceRefusal, SourceReport, SourceState, SweepStep};
@@ -29,7 +29,7 @@ pub(super) fn begin(
     (state.phase, state.confirmed) = (Phase::Sending, false);
     (state.position, state.stored_at) = (position.to_vec(), context.at);
     state.counts.unsent = state.counts.rows();
-    heard(state, context);
+    record_heartbeat(state, context);
     None
 }
 
@@ -101,7 +101,7 @@ pub(super) fn sweep<B: StateBatch>(
     let strays = remove_strays(batch, draft.store, &draft.state, context, &step.strays)?;
     report.strays = strays.len() as u64;
     draft.updates.extend(strays);
-    heard(&mut draft.state, context);
+    record_heartbeat(&mut draft.state, context);
     if step.last && draft.state.counts.unsent == 0 {
         settle(batch, table, draft)?;
         report.finished = true;

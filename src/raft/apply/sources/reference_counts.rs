@@ -1,7 +1,7 @@
 //! Tracks which rows give a relationship. Two rows may give the same one: it is removed with the last of them.
 //!
 //! A relationship that only one row gives needs no record of that: it exists, and was written since the source has
-//! owned its relation. If several rows give it, a record in the ledger counts them, by the qualifiers that they give
+//! owned its relation. If several rows give it, a record in the key-value table counts them, by the qualifiers that they give
 //! it.
 //!
 //! All rows of an entry are counted before anything is written. So a relationship that moves from one row to another
@@ -19,7 +19,7 @@ use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::applier::CommandContext;
 use super::super::tuples::DeleteEvents;
-use crate::sources::{LedgerKey, SourceState, put_qualifiers, take_qualifiers};
+use crate::sources::{SourceKey, SourceState, put_qualifiers, take_qualifiers};
 
 const FORMAT: u8 = 1;
 
@@ -33,7 +33,7 @@ pub(super) struct ReferenceCounts {
 struct CountedTuple {
     /// The stored qualifiers, if the relationship belongs to the source.
     current: Option<Qualifiers>,
-    /// Whether the ledger has a record of its rows.
+    /// Whether the key-value table has a record of its rows.
     was_counted: bool,
     /// How many rows give it, with which qualifiers.
     given: Vec<(Qualifiers, u64)>,
@@ -52,7 +52,7 @@ impl CountedTuple {
         let current = found.map(|(_, qualifiers)| qualifiers);
         let record = match state.counts.shared {
             0 => None,
-            _ => batch.ledger(store, &LedgerKey::Owners(state.number, key).key())?,
+            _ => batch.key_values(store, &SourceKey::Owners(state.number, key).key())?,
         };
         let given = match &record {
             Some(record) => decode(record)?,
@@ -110,7 +110,7 @@ impl ReferenceCounts {
         batch.fetch(&mut tuples.clone().map(|tuple| (store, &tuple.key)))?;
         if state.counts.shared > 0 {
             batch
-                .fetch_ledger(store, tuples.map(|tuple| LedgerKey::Owners(state.number, &tuple.key).key()).collect())?;
+                .fetch_ledger(store, tuples.map(|tuple| SourceKey::Owners(state.number, &tuple.key).key()).collect())?;
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl ReferenceCounts {
             let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
             if rows > 1 || touched.was_counted {
                 let record = (rows > 1).then(|| encode(&touched.given));
-                batch.put_ledger(store, &LedgerKey::Owners(state.number, &key).key(), record.as_deref())?;
+                batch.put_ledger(store, &SourceKey::Owners(state.number, &key).key(), record.as_deref())?;
                 state.counts.shared += u64::from(rows > 1 && !touched.was_counted);
                 state.counts.shared -= u64::from(rows <= 1 && touched.was_counted);
             }

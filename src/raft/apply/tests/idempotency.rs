@@ -86,7 +86,7 @@ fn a_schema_and_a_counter_are_changed_once() {
         register(),
         schema(Some(1), vec![]),
         count("some", None),
-        change(),   // Judged against a schema that was replaced since.
+        change(),   // Validated against a schema that was replaced since.
         register(), // Would register it again.
     ]);
     assert_eq!(applied[4..], [again(1, Outcome::Done), again(2, Outcome::Done)]);

@@ -1,4 +1,4 @@
-//! Changes with the known matches of their wide filters: they have the same effect as without these, or must be judged
+//! Changes with the known matches of their wide filters: they have the same effect as without these, or must be validated
 //! again.
 
 use quorate_core::model::TraitFilter;
@@ -13,15 +13,15 @@ fn go_on(store: &Arc<MemoryStore>, bodies: Vec<CommandBody>) -> Vec<Outcome> {
     outcomes_of(apply(store, &log, 1))
 }
 
-/// The matches that a proposer finds if it names at most `most` tuples; without expired ones, if the time is given.
-fn look(store: &MemoryStore, filter: &TupleFilter, now: Option<TimestampMs>, most: usize) -> FilterMatches {
+/// The matches that a proposer finds if it names at most `max_count` tuples; without expired ones, if the time is given.
+fn look(store: &MemoryStore, filter: &TupleFilter, now: Option<TimestampMs>, max_count: usize) -> FilterMatches {
     let mut keys = Vec::new();
     let mut all = true;
     let visit = &mut |row: TupleRow| {
         if now.is_some_and(|now| row.tuple.qualifiers.expired(now)) {
             return ControlFlow::Continue(());
         }
-        all = keys.len() < most;
+        all = keys.len() < max_count;
         if all {
             keys.push(row.tuple.key);
             return ControlFlow::Continue(());
@@ -62,13 +62,13 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 2000, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn a_judged_change_does_what_it_would_do_unjudged(
+    fn a_validated_change_does_what_it_would_do_unvalidated(
         before in prop::collection::vec(any_body(), 0..16),
         since in prop::collection::vec(any_body(), 0..6),
         kind in 0..3u8,
         must in any::<bool>(),
         expires in any::<bool>(),
-        (limit, most) in (1..5u64, 1..6usize),
+        (limit, max_count) in (1..5u64, 1..6usize),
     ) {
         let store = Arc::new(MemoryStore::new());
         go_on(&store, vec![schema(None, vec![]), raise(4, &[])]);
@@ -76,7 +76,7 @@ proptest! {
         let traits = Some(TraitFilter { caveat: None, expires });
         let filter = TupleFilter { relation: Some(key(0, 0).relation), traits, ..TupleFilter::default() };
         let now = Applier::open(Arc::clone(&store)).unwrap().state().cluster_time;
-        let matches = look(&store, &filter, Some(now).filter(|_| kind == 0), most);
+        let matches = look(&store, &filter, Some(now).filter(|_| kind == 0), max_count);
         let (condition, removed) = if kind == 0 { (Some(matches.clone()), None) } else { (None, Some(matches.clone())) };
         let found = PrescanResult { at: store.applied(), conditions: vec![condition], removed };
         let looked_at = store.applied();
@@ -127,7 +127,8 @@ fn apply_reads_a_limited_part_of_what_was_written_since_a_look() {
         let change = change(newest, 0, false, &owners, 1);
         go_on(&store, vec![CommandBody::JudgedChange(PrescannedChange { change, found })])
     };
-    let schema_by_look = |at: Revision| go_on(&store, vec![judged(at.index(), 0, Some(newest), vec![owners.clone()])]);
+    let schema_by_look =
+        |at: Revision| go_on(&store, vec![schema_validated_at(at.index(), 0, Some(newest), vec![owners.clone()])]);
     let done = [Outcome::Done];
     let outdated = [Outcome::Refused(Refusal::JudgementOutdated)];
 

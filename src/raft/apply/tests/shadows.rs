@@ -53,13 +53,13 @@ fn a_store_has_one_shadow_and_loses_it_when_it_is_deleted() {
 
 #[test]
 fn as_many_run_as_may_and_one_that_runs_can_be_replaced() {
-    let most = u32::try_from(limits::SHADOWS).unwrap();
-    let created = (0..=most).map(|n| create(u8::try_from(n).unwrap(), &format!("store-{n}")));
-    let numbers = (0..=most).map(|n| StoreId::new(n + 2));
+    let max_count = u32::try_from(limits::SHADOWS).unwrap();
+    let created = (0..=max_count).map(|n| create(u8::try_from(n).unwrap(), &format!("store-{n}")));
+    let numbers = (0..=max_count).map(|n| StoreId::new(n + 2));
     let mut bodies = vec![raise(5, &[])];
     bodies.extend(created.chain(numbers.map(|store| set(store, true))));
-    bodies.extend([set(StoreId::new(2), true), set(StoreId::new(2), false), set(StoreId::new(most + 2), true)]);
+    bodies.extend([set(StoreId::new(2), true), set(StoreId::new(2), false), set(StoreId::new(max_count + 2), true)]);
     let found = outcomes(bodies);
-    let refused = Outcome::Refused(Refusal::TooManyShadows { limit: u64::from(most) });
+    let refused = Outcome::Refused(Refusal::TooManyShadows { limit: u64::from(max_count) });
     assert_eq!(found[found.len() - 4..], [refused, Outcome::Done, Outcome::Done, Outcome::Done]);
 }

@@ -16,7 +16,7 @@ use super::*;
 const BLOCK: u64 = 32 << 10;
 const PAGE: usize = 4096;
 /// The bytes that an entry takes in the write-ahead log beside its value.
-const AROUND: u64 = 36;
+const ENTRY_OVERHEAD_BYTES: u64 = 36;
 
 fn append(device: &dyn LogDevice, index: u64, bytes: u64) {
     let space = LogSpace::Entries;
@@ -41,14 +41,14 @@ fn fill_block(device: &RocksDevice, dir: &Path, index: u64) -> Vec<usize> {
     for index in index.. {
         let rest = BLOCK - length() % BLOCK;
         let is_last = (200..2000).contains(&rest);
-        append(device, index, if is_last { rest - AROUND } else { 200 + index * 37 % 500 });
+        append(device, index, if is_last { rest - ENTRY_OVERHEAD_BYTES } else { 200 + index * 37 % 500 });
         device.db.flush_wal(false).unwrap();
         ends.push(usize::try_from(length()).unwrap());
         if is_last {
             break;
         }
     }
-    assert_eq!(length() % BLOCK, 0, "an entry takes {AROUND} bytes beside its value");
+    assert_eq!(length() % BLOCK, 0, "an entry takes {ENTRY_OVERHEAD_BYTES} bytes beside its value");
     ends
 }
 

@@ -104,7 +104,7 @@ pub(in crate::store) fn apply<S: StateStore>(
                 let written_at = rev(at.index().saturating_sub((*n % 3).into()));
                 batch.enforce_schema(step.tenant, at, written_at, &format!("schema {n}")).unwrap();
             }
-            Write::Keep(most) => keep(&mut batch, step.tenant, at, (*most).into()),
+            Write::Keep(max_count) => keep(&mut batch, step.tenant, at, (*max_count).into()),
             Write::Counters(n) => {
                 let counters: Vec<_> = (0..*n).map(|n| counter(&format!("counter_{n}"))).collect();
                 batch.put_counters(step.tenant, at, &counters).unwrap();
@@ -185,20 +185,24 @@ pub(in crate::store) fn assert_agree<A: StateStore, B: StateStore>(model: &A, st
         let latest = (model.view(tenant, rev(applied)).unwrap(), store.view(tenant, rev(applied)).unwrap());
         assert_scans_resume_alike(&*latest.0, &*latest.1);
     }
-    for most in [1, 5, usize::MAX] {
+    for max_count in [1, 5, usize::MAX] {
         for until in [0, 3, u64::MAX] {
-            assert_eq!(expired(model, until, most), expired(store, until, most), "{most} at a time until {until}");
+            assert_eq!(
+                expired(model, until, max_count),
+                expired(store, until, max_count),
+                "{max_count} at a time until {until}"
+            );
         }
     }
     assert_batches_agree(model, store);
 }
 
 /// All expired tuples, found part by part.
-fn expired<S: StateStore>(store: &S, until: u64, most: usize) -> Vec<ExpiringTuple> {
+fn expired<S: StateStore>(store: &S, until: u64, max_count: usize) -> Vec<ExpiringTuple> {
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let part = store.expired(after.as_ref(), TimestampMs(until), most).unwrap();
+        let part = store.expired(after.as_ref(), TimestampMs(until), max_count).unwrap();
         found.extend(part.found);
         after = part.next;
         if after.is_none() {

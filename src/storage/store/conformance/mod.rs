@@ -152,13 +152,18 @@ pub(super) fn scan(view: &dyn ReadView, filter: &TupleFilter, after: Option<&Tup
     view.tuples().scan(filter, after, visit).unwrap();
     // Each page starts a new scan, so many pages take long.
     if rows.len() <= 20 {
-        let most = 1 + rows.len() % 5;
-        assert_eq!(scan_in_pieces(view, filter, after, most), rows, "in pieces of {most}");
+        let max_count = 1 + rows.len() % 5;
+        assert_eq!(scan_in_pieces(view, filter, after, max_count), rows, "in pieces of {max_count}");
     }
     rows
 }
 
-fn scan_in_pieces(view: &dyn ReadView, filter: &TupleFilter, after: Option<&TupleKey>, most: usize) -> Vec<TupleRow> {
+fn scan_in_pieces(
+    view: &dyn ReadView,
+    filter: &TupleFilter,
+    after: Option<&TupleKey>,
+    max_count: usize,
+) -> Vec<TupleRow> {
     let mut rows = Vec::new();
     let mut after = after.cloned();
     loop {
@@ -167,7 +172,7 @@ fn scan_in_pieces(view: &dyn ReadView, filter: &TupleFilter, after: Option<&Tupl
             ControlFlow::Continue(())
         };
         let before = after.take();
-        after = view.tuples().scan_some(filter, before.as_ref(), most, visit).unwrap();
+        after = view.tuples().scan_some(filter, before.as_ref(), max_count, visit).unwrap();
         assert!(after.is_none() || after != before, "a piece gets on");
         if after.is_none() {
             return rows;
@@ -236,16 +241,16 @@ pub(super) fn counter(name: &str) -> Counter {
     Counter { name: CounterName::new(name).unwrap(), filter }
 }
 
-/// Keeps a schema beside the active one, and `most` of those before it.
-pub(super) fn keep<B: StateBatch>(batch: &mut B, store: StoreId, at: Revision, most: usize) {
+/// Keeps a schema beside the active one, and `max_count` of those before it.
+pub(super) fn keep<B: StateBatch>(batch: &mut B, store: StoreId, at: Revision, max_count: usize) {
     let mut releases = batch.releases(store).unwrap().as_deref().cloned().unwrap_or_default();
     let written_at = rev(at.index() / 2);
     let text = format!("kept {at}");
     let id = SchemaVersionId::new(written_at, &text);
     let hash = text_hash(&text);
     let bytes = text.len() as u64;
-    releases.kept.drain(..releases.kept.len().saturating_sub(most));
-    releases.kept.push(KeptSchema { id, kept_at: at, hash, bytes, released: most == 1 });
+    releases.kept.drain(..releases.kept.len().saturating_sub(max_count));
+    releases.kept.push(KeptSchema { id, kept_at: at, hash, bytes, released: max_count == 1 });
     batch.keep_schema(store, at, written_at, &text).unwrap();
     batch.put_releases(store, at, &releases).unwrap();
     assert_eq!(batch.releases(store).unwrap().as_deref(), Some(&releases));

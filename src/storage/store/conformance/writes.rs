@@ -220,8 +220,8 @@ pub(super) fn models_stay<S: StateStore>(store: &S) {
     let schema = view(6).metadata().schema().unwrap().unwrap();
     assert_eq!((&*schema.text, schema.revision, schema.language), ("model 5", rev(5), Language::Openfga));
     assert_eq!(schema.written_at, rev(1), "it can be older than its time in force");
-    let listed = |at, before, most| -> Vec<ModelUlid> {
-        view(at).metadata().models().list(before, most).unwrap().iter().map(|model| model.id).collect()
+    let listed = |at, before, max_count| -> Vec<ModelUlid> {
+        view(at).metadata().models().list(before, max_count).unwrap().iter().map(|model| model.id).collect()
     };
     let all = Revision::new(u64::MAX);
     assert_eq!(listed(8, all, 9), [id(7), id(5), id(2)], "in the order of the log, whatever their times say");
@@ -261,9 +261,9 @@ pub(super) fn stores_are_found_until_they_are_deleted<S: StateStore>(to: &S) {
         batch.commit(new.created_at).unwrap();
     }
     let named = |name: &str| to.find_store(&StoreRef::Name(StoreName::new(name).unwrap())).unwrap();
-    let names = |after: Option<&str>, most| -> Vec<String> {
+    let names = |after: Option<&str>, max_count| -> Vec<String> {
         let after = after.map(|name| StoreName::new(name).unwrap());
-        to.list_stores(after.as_ref(), most).unwrap().iter().map(|store| store.name.to_string()).collect()
+        to.list_stores(after.as_ref(), max_count).unwrap().iter().map(|store| store.name.to_string()).collect()
     };
     assert!(to.has_store(StoreId::DEFAULT).unwrap() && !to.has_store(StoreId::new(9)).unwrap());
     for known in &stores {

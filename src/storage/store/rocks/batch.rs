@@ -45,7 +45,7 @@ pub struct RocksBatch<'a> {
     requests: HashMap<(StoreId, IdempotencyKey), Option<RequestRecord>>,
     /// The remembered requests among them, in order.
     request_order: BTreeSet<(Revision, StoreId, IdempotencyKey)>,
-    /// Ledger values read and written so far, by key; `None` if the key has no value.
+    /// Key-value values read and written so far, by key; `None` if the key has no value.
     ledger: HashMap<Vec<u8>, Option<Vec<u8>>>,
     /// Whether tuples are indexed by expiration time.
     expirations: bool,
@@ -296,7 +296,7 @@ impl StateBatch for RocksBatch<'_> {
     fn index_expirations(&mut self) -> Result<(), StoreError> {
         if !self.expirations {
             let record = MetaRecord::Expirations.key();
-            self.batch.put_cf(self.generation.handle(Family::Meta), record, expiration_index::FROM_THE_BEGINNING);
+            self.batch.put_cf(self.generation.handle(Family::Meta), record, expiration_index::INITIAL_PROGRESS);
             self.expirations = true;
         }
         Ok(())

@@ -17,15 +17,15 @@ use super::instance::{DatabaseInstance, engine};
 use super::options::Family;
 
 /// The families in which new keys sort last, or whose keys are versions of one value.
-const GROWING: [Family; 4] = [Family::Schemas, Family::Counters, Family::Changelog, Family::RequestOrder];
+const APPENDING_FAMILIES: [Family; 4] = [Family::Schemas, Family::Counters, Family::Changelog, Family::RequestOrder];
 /// Files of at least this size, in bytes, are not merged.
-const LARGE: usize = 32 << 20;
+const MAX_MERGED_FILE_BYTES: usize = 32 << 20;
 /// The minimum number of files worth merging.
-const FEWEST: usize = 4;
+const MIN_MERGED_FILES: usize = 4;
 
-/// Merges small files. The time is proportional to their size: at most a few times [`LARGE`] bytes for each row.
+/// Merges small files. The time is proportional to their size: at most a few times [`MAX_MERGED_FILE_BYTES`] bytes for each row.
 pub(super) fn merge_small_files(generation: &DatabaseInstance) -> Result<(), StoreError> {
-    let mut of_families = GROWING.map(|family| (family, Vec::new()));
+    let mut of_families = APPENDING_FAMILIES.map(|family| (family, Vec::new()));
     for file in generation.db().live_files().map_err(engine)? {
         // The engine already compacts the first level by its number of files.
         let family =
@@ -56,10 +56,10 @@ pub(super) fn merge_small_files(generation: &DatabaseInstance) -> Result<(), Sto
 fn worth_merging(sizes: &[usize]) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut end = 0;
-    for row in sizes.split_inclusive(|size| *size >= LARGE) {
+    for row in sizes.split_inclusive(|size| *size >= MAX_MERGED_FILE_BYTES) {
         let begin = end;
         end += row.len();
-        let small = row.iter().take_while(|size| **size < LARGE).count();
+        let small = row.iter().take_while(|size| **size < MAX_MERGED_FILE_BYTES).count();
         let mut together = 0;
         let newest = row[..small].iter().rev().take_while(|size| {
             let is_next = together == 0 || **size <= 2 * together;
@@ -67,7 +67,7 @@ fn worth_merging(sizes: &[usize]) -> Vec<Range<usize>> {
             is_next
         });
         let newest = newest.count();
-        if newest >= FEWEST {
+        if newest >= MIN_MERGED_FILES {
             found.push(begin + small - newest..begin + small);
         }
     }
@@ -88,9 +88,12 @@ mod tests {
         assert_eq!(of(&[1, 1, 1, 1]), [(0, 4)]);
         assert_eq!(of(&[9, 8, 1, 1, 1, 1]), [(0, 6)]);
         assert_eq!(of(&[90, 9, 1, 1, 1, 1]), [(2, 6)]);
-        assert_eq!(of(&[LARGE, 1, 1, 1, 1, LARGE, 1, 1, LARGE]), [(1, 5)]);
-        assert_eq!(of(&[LARGE - 1; 4]), [(0, 4)]);
-        assert_eq!(of(&[LARGE; 4]), []);
+        assert_eq!(
+            of(&[MAX_MERGED_FILE_BYTES, 1, 1, 1, 1, MAX_MERGED_FILE_BYTES, 1, 1, MAX_MERGED_FILE_BYTES]),
+            [(1, 5)]
+        );
+        assert_eq!(of(&[MAX_MERGED_FILE_BYTES - 1; 4]), [(0, 4)]);
+        assert_eq!(of(&[MAX_MERGED_FILE_BYTES; 4]), []);
     }
 
     #[test]

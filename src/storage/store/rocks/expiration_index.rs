@@ -34,13 +34,13 @@ const ORDER: ScanOrder = ScanOrder::ByResource;
 /// Versions that one step reads for the index.
 const STEP_VERSIONS: usize = if cfg!(test) { 7 } else { 4096 };
 
-/// Progress of indexing older tuples, in [`MetaRecord::Expirations`]: `DONE` alone, or `GOING_ON` before the last
+/// Progress of indexing older tuples, in [`MetaRecord::Expirations`]: `DONE` alone, or `IN_PROGRESS` before the last
 /// tuple.
 const DONE: u8 = 0;
-const GOING_ON: u8 = 1;
+const IN_PROGRESS: u8 = 1;
 
 /// The progress record before the first older tuple is indexed.
-pub(super) const FROM_THE_BEGINNING: [u8; 1] = [GOING_ON];
+pub(super) const INITIAL_PROGRESS: [u8; 1] = [IN_PROGRESS];
 
 /// The entry of a version.
 pub(super) fn entry(expires_at: TimestampMs, version: &[u8]) -> Vec<u8> {
@@ -84,7 +84,7 @@ pub(super) fn expired(
     generation: &DatabaseInstance,
     after: Option<&ExpiringTuple>,
     until: TimestampMs,
-    most: usize,
+    max_count: usize,
 ) -> Result<ExpiredPage, StoreError> {
     let after = after.map(entry_of);
     let mut iterator = entries(generation, after.as_deref(), until);
@@ -92,7 +92,7 @@ pub(super) fn expired(
     let mut next = None;
     while let Some(key) = iterator.key() {
         if after.as_deref() != Some(key) {
-            if looked.len() == most {
+            if looked.len() == max_count {
                 next = looked.last().cloned();
                 break;
             }
@@ -122,12 +122,12 @@ pub(super) fn count(
     generation: &DatabaseInstance,
     after: Option<&ExpiringTuple>,
     until: TimestampMs,
-    most: usize,
+    max_count: usize,
 ) -> Result<usize, StoreError> {
     let after = after.map(entry_of);
     let mut iterator = entries(generation, after.as_deref(), until);
     let mut count = 0;
-    while count < most
+    while count < max_count
         && let Some(key) = iterator.key()
     {
         count += usize::from(after.as_deref() != Some(key));
@@ -162,12 +162,12 @@ fn are_newest(generation: &DatabaseInstance, looked: &[ExpiringTuple]) -> Result
 }
 
 /// Indexes a part of the tuples older than the index, and returns whether there may be more.
-pub(super) fn take_up(generation: &DatabaseInstance) -> Result<bool, StoreError> {
+pub(super) fn backfill_step(generation: &DatabaseInstance) -> Result<bool, StoreError> {
     if !generation.indexes_expirations() {
         return Ok(false);
     }
     let progress = read_meta(generation.db(), MetaRecord::Expirations)?;
-    let Some((&GOING_ON, last)) = progress.as_deref().and_then(<[u8]>::split_first) else { return Ok(false) };
+    let Some((&IN_PROGRESS, last)) = progress.as_deref().and_then(<[u8]>::split_first) else { return Ok(false) };
     let meta = generation.handle(Family::Meta);
     let mut options = ReadOptions::default();
     options.set_total_order_seek(true);
@@ -200,7 +200,7 @@ pub(super) fn take_up(generation: &DatabaseInstance) -> Result<bool, StoreError>
     }
     let more = iterator.valid();
     iterator.status().map_err(engine)?;
-    let progress = if more { [&[GOING_ON], tuple.as_slice()].concat() } else { vec![DONE] };
+    let progress = if more { [&[IN_PROGRESS], tuple.as_slice()].concat() } else { vec![DONE] };
     batch.put_cf(meta, MetaRecord::Expirations.key(), progress);
     generation.db().write(batch).map_err(engine)?;
     Ok(more)
@@ -251,11 +251,11 @@ mod tests {
     }
 
     /// The expired tuples, found part by part, and the number of entries.
-    fn found(store: &RocksStore, most: usize) -> (Vec<(u64, String)>, usize) {
+    fn found(store: &RocksStore, max_count: usize) -> (Vec<(u64, String)>, usize) {
         let mut found = Vec::new();
         let mut after = None;
         loop {
-            let part = store.expired(after.as_ref(), TimestampMs(u64::MAX), most).unwrap();
+            let part = store.expired(after.as_ref(), TimestampMs(u64::MAX), max_count).unwrap();
             found.extend(part.found.into_iter().map(|it| (it.expires_at.0, it.key.to_string())));
             after = part.next;
             if after.is_none() {
@@ -279,11 +279,11 @@ mod tests {
         }
         expected.sort();
         assert_eq!(found(&store, 9), (vec![], 0), "there is no index yet");
-        assert!(!take_up(&store.generation()).unwrap());
+        assert!(!backfill_step(&store.generation()).unwrap());
         let mut batch = store.batch();
         batch.index_expirations().unwrap();
         batch.commit(rev(81)).unwrap();
-        assert!(take_up(&store.generation()).unwrap());
+        assert!(backfill_step(&store.generation()).unwrap());
         drop(store);
         let store = open();
         // Written during indexing: a tuple that is already indexed, and one that is not yet.
@@ -292,12 +292,12 @@ mod tests {
         expected.retain(|(_, text)| *text != name(1) && *text != name(38));
         expected.insert(0, (7, name(1)));
         let mut steps = 1;
-        while take_up(&store.generation()).unwrap() {
+        while backfill_step(&store.generation()).unwrap() {
             steps += 1;
         }
         assert!(steps > 5, "{steps}");
-        for most in [1, 7, 1000] {
-            assert_eq!(found(&store, most), (expected.clone(), expected.len()), "{most}");
+        for max_count in [1, 7, 1000] {
+            assert_eq!(found(&store, max_count), (expected.clone(), expected.len()), "{max_count}");
         }
     }
 

@@ -85,7 +85,7 @@ impl Collector {
         if self.generation != Some(generation.id()) {
             *self = Self { generation: Some(generation.id()), ..Self::new(Arc::clone(&self.store)) };
         }
-        let more = expiration_index::take_up(&generation)? | self.collect(&generation)?;
+        let more = expiration_index::backfill_step(&generation)? | self.collect(&generation)?;
         if !more || self.merged.is_none_or(|at| at.elapsed() >= MERGE_EVERY) {
             merge_small_files(&generation)?;
             self.merged = Some(Instant::now());

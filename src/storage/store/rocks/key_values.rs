@@ -6,7 +6,7 @@
 //! ```
 //!
 //! No store has the highest number, so no request's key begins with it. Only a cluster at the feature level that
-//! introduces sources has ledger entries. A column family of their own would keep earlier versions from opening the
+//! introduces sources has key-value table entries. A column family of their own would keep earlier versions from opening the
 //! database, whatever the level.
 
 use quorate_core::model::StoreId;
@@ -16,21 +16,21 @@ use super::super::{KeyValueVisitor, StoreError};
 use super::instance::{DatabaseInstance, engine};
 use super::options::Family;
 
-const IN_FRONT: [u8; 4] = [u8::MAX; 4];
+const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
 const FAMILY: Family = Family::Requests;
 
 /// The on-disk key for `key` of `store`.
 pub(super) fn place(store: StoreId, key: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(IN_FRONT.len() + 4 + key.len());
-    place.extend_from_slice(&IN_FRONT);
+    let mut place = Vec::with_capacity(KEY_PREFIX.len() + 4 + key.len());
+    place.extend_from_slice(&KEY_PREFIX);
     place.extend_from_slice(&store.get().to_be_bytes());
     place.extend_from_slice(key);
     place
 }
 
-/// Whether a key among the requests belongs to a ledger.
+/// Whether a key among the requests belongs to a key-value table.
 pub(super) fn is_entry(key: &[u8]) -> bool {
-    key.starts_with(&IN_FRONT)
+    key.starts_with(&KEY_PREFIX)
 }
 
 /// The value at `place`.
@@ -44,7 +44,7 @@ pub(super) fn get_all(generation: &DatabaseInstance, places: &[Vec<u8>]) -> Resu
     found.into_iter().map(|value| Ok(value.map_err(engine)?.map(|value| value.to_vec()))).collect()
 }
 
-/// See [`Ledger::kept`](crate::store::KeyValues::kept).
+/// See [`Key-value::kept`](crate::store::KeyValues::kept).
 pub(super) fn visit(
     generation: &DatabaseInstance,
     store: StoreId,
@@ -76,7 +76,7 @@ pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, place: 
     }
 }
 
-/// Removes all ledger entries of a deleted store. Writes nothing below the feature level that introduces ledgers.
+/// Removes all key-value table entries of a deleted store. Writes nothing below the feature level that introduces ledgers.
 pub(super) fn remove_data(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,

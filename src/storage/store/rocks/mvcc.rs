@@ -57,17 +57,17 @@ fn read_options(span: SeekRange, reach: StorageTier) -> ReadOptions {
     options
 }
 
-/// An iterator over tuples: over the group of the last seek, or over all from there on. It stops after `patience`
+/// An iterator over tuples: over the group of the last seek, or over all from there on. It stops after `timeout`
 /// consecutive deletions.
 pub(super) fn iterate_tuples(
     db: &Database,
     order: ScanOrder,
     span: SeekRange,
-    patience: u64,
+    timeout: u64,
     reach: StorageTier,
 ) -> RawIterator<'_> {
     let mut options = read_options(span, reach);
-    options.set_max_skippable_internal_keys(patience);
+    options.set_max_skippable_internal_keys(timeout);
     db.raw_iterator_cf_opt(handle(db, Family::of_tuples(order)), options)
 }
 

@@ -92,14 +92,14 @@ impl Models for RocksView {
         Ok(find(self.generation(), self.store(), id)?.filter(|at| *at <= self.shown_at()))
     }
 
-    fn list(&self, before: Revision, most: usize) -> Result<Vec<StoredModel>, StoreError> {
+    fn list(&self, before: Revision, max_count: usize) -> Result<Vec<StoredModel>, StoreError> {
         let Some(newest) = before.index().checked_sub(1) else { return Ok(Vec::new()) };
         let within = Prefix::new(self.store());
         let mut iterator =
             mvcc::iterate(self.generation().db(), Family::Schemas, &within, SeekRange::Any, StorageTier::Disk);
         iterator.seek(keys::version_key(self.store(), Revision::new(newest).min(self.shown_at())));
         let mut found = Vec::new();
-        while found.len() < most
+        while found.len() < max_count
             && let Some((key, value)) = iterator.item()
         {
             let at = keys::decode_version_key(Family::Schemas.name(), key)?;

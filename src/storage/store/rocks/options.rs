@@ -18,10 +18,10 @@ use rocksdb::{
 use super::super::{ScanOrder, StoreError};
 use super::keys;
 
-/// A table file of tuples is compacted if it has this many deletions within [`AMONG_ENTRIES`] consecutive entries. This
+/// A table file of tuples is compacted if it has this many deletions within [`DELETION_WINDOW`] consecutive entries. This
 /// reclaims the space of collected history, and saves readers from skipping deletions.
 const DELETIONS: usize = 512;
-const AMONG_ENTRIES: usize = 2048;
+const DELETION_WINDOW: usize = 2048;
 /// A table file of tuples is compacted if this part of all its entries are deletions.
 const DELETED_PART: f64 = 0.5;
 
@@ -120,13 +120,13 @@ impl Family {
                     Some(keys::has_group),
                 ));
                 options.set_memtable_prefix_bloom_ratio(0.05);
-                options.add_compact_on_deletion_collector_factory(AMONG_ENTRIES, DELETIONS, DELETED_PART);
+                options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETIONS, DELETED_PART);
             }
             // Nearly every key that is looked up is new.
             Self::Requests => table.set_bloom_filter(10.0, false),
             // Expired entries are removed at the front, where each search for more begins.
             Self::Meta => {
-                options.add_compact_on_deletion_collector_factory(AMONG_ENTRIES, DELETIONS, DELETED_PART);
+                options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETIONS, DELETED_PART);
             }
             Self::Schemas | Self::Counters | Self::Changelog | Self::RequestOrder => {}
         }

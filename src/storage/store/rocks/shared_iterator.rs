@@ -66,7 +66,7 @@ impl<'a> SharedIterator<'a> {
         let place = |(number, &(store, key))| (keys::tuple_key(store, self.order, key, LATEST), number);
         let mut places: Vec<(Vec<u8>, usize)> = wanted.iter().enumerate().map(place).collect();
         places.sort_unstable();
-        let done = if places.len() < MIN_BATCH { 0 } else { self.side_by_side(&places, wanted, visit)? };
+        let done = if places.len() < MIN_BATCH { 0 } else { self.lookup_adjacent(&places, wanted, visit)? };
         let mut sought: Option<&[u8]> = None;
         for (place, number) in &places[done..] {
             let same_group = sought.is_some_and(|sought| keys::group(sought) == keys::group(place));
@@ -82,7 +82,7 @@ impl<'a> SharedIterator<'a> {
 
     /// Looks up tuples as long as most of them lie side by side between two stored ones, as those of an import do: one
     /// search serves all of these, whatever their groups. Returns how many it has looked up.
-    fn side_by_side(
+    fn lookup_adjacent(
         &self,
         places: &[(Vec<u8>, usize)],
         wanted: &[(StoreId, &TupleKey)],

@@ -107,12 +107,12 @@ impl StoreCatalog for RocksStore {
         store_catalog::find(&self.generation(), called)
     }
 
-    fn list_stores(&self, after: Option<&StoreName>, most: usize) -> Result<Vec<StoreRecord>, StoreError> {
-        store_catalog::list(&self.generation(), after, most)
+    fn list_stores(&self, after: Option<&StoreName>, max_count: usize) -> Result<Vec<StoreRecord>, StoreError> {
+        store_catalog::list(&self.generation(), after, max_count)
     }
 
-    fn list_stores_by_id(&self, after: Option<StoreUlid>, most: usize) -> Result<Vec<StoreRecord>, StoreError> {
-        store_catalog::list_by_id(&self.generation(), after, most)
+    fn list_stores_by_id(&self, after: Option<StoreUlid>, max_count: usize) -> Result<Vec<StoreRecord>, StoreError> {
+        store_catalog::list_by_id(&self.generation(), after, max_count)
     }
 }
 
@@ -141,18 +141,18 @@ impl StateStore for RocksStore {
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        max_count: usize,
     ) -> Result<ExpiredPage, StoreError> {
-        expiration_index::expired(&self.generation(), after, until, most)
+        expiration_index::expired(&self.generation(), after, until, max_count)
     }
 
     fn count_expired(
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        max_count: usize,
     ) -> Result<usize, StoreError> {
-        expiration_index::count(&self.generation(), after, until, most)
+        expiration_index::count(&self.generation(), after, until, max_count)
     }
 
     fn footprint(&self) -> Footprint {

@@ -137,26 +137,26 @@ fn read(generation: &DatabaseInstance, called: &StoreRef) -> Result<Option<Store
 pub(super) fn list(
     generation: &DatabaseInstance,
     after: Option<&StoreName>,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<StoreRecord>, StoreError> {
-    list_by(generation, BY_NAME, after.map(|name| name.as_str().as_bytes()), most)
+    list_by(generation, BY_NAME, after.map(|name| name.as_str().as_bytes()), max_count)
 }
 
 /// Lists stores, sorted by id.
 pub(super) fn list_by_id(
     generation: &DatabaseInstance,
     after: Option<StoreUlid>,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<StoreRecord>, StoreError> {
     let after = after.map(StoreUlid::to_bytes);
-    list_by(generation, BY_ID, after.as_ref().map(<[u8; 16]>::as_slice), most)
+    list_by(generation, BY_ID, after.as_ref().map(<[u8; 16]>::as_slice), max_count)
 }
 
 fn list_by(
     generation: &DatabaseInstance,
     kind: u8,
     after: Option<&[u8]>,
-    most: usize,
+    max_count: usize,
 ) -> Result<Vec<StoreRecord>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([kind + 1]);
@@ -166,7 +166,7 @@ fn list_by(
     // No name has a NUL byte, and all ids have the same length, so this is the next possible key after `after`.
     iterator.seek(after.map_or_else(|| vec![kind], |after| key(kind, &[after, &[0]].concat())));
     let mut found = Vec::new();
-    while found.len() < most
+    while found.len() < max_count
         && let Some(number) = iterator.value()
     {
         let store = decode_number(number)?;

@@ -3,7 +3,7 @@
 //! What is known of a write stands in the changelog, and the collector of history moves it elsewhere in the batch that
 //! removes it there. So it is the same before and after, and also on a node whose collector is slower.
 //!
-//! - The [record](WriteRecord) of a write moves to the ledger, with the number of its versions that remain. The collector
+//! - The [record](WriteRecord) of a write moves to the key-value table, with the number of its versions that remain. The collector
 //!   counts them down in the batches that remove them, and removes the record with the last.
 //! - A write from before the feature level of records may have a bare time, which moves to its versions.
 //! - A version may have a time of its own from the start, such as the one that it had in another system.
@@ -13,8 +13,8 @@
 //!
 //! ```text
 //! among the single records         the last revision whose time is unknown u64
-//! in the ledger, under 00          milliseconds u64: the time of the last change that was removed from the changelog
-//! in the ledger, under 01 | index  the number of versions, and the record of the write
+//! in the key-value table, under 00          milliseconds u64: the time of the last change that was removed from the changelog
+//! in the key-value table, under 01 | index  the number of versions, and the record of the write
 //! ```
 
 use std::collections::BTreeMap;
@@ -29,9 +29,9 @@ use super::keys::{self, MetaRecord, Prefix};
 use super::options::Family;
 use super::{key_values, values};
 
-/// Where the ledger has the time of the last removed change. Commands have keys that begin with a letter.
+/// Where the key-value table has the time of the last removed change. Commands have keys that begin with a letter.
 const LAST_REMOVED: &[u8] = &[0];
-/// The first byte of the keys under which the ledger has the records of writes.
+/// The first byte of the keys under which the key-value table has the records of writes.
 const RECORDS: u8 = 1;
 const PLACE: &str = "records of writes";
 
@@ -94,12 +94,12 @@ fn place_of(store: StoreId, at: Revision) -> Vec<u8> {
     key_values::place(store, &[&[RECORDS][..], &at.index().to_be_bytes()].concat())
 }
 
-/// The record in the ledger, after the number of its versions.
+/// The record in the key-value table, after the number of its versions.
 fn kept(generation: &DatabaseInstance, store: StoreId, at: Revision) -> Result<Option<(u64, WriteRecord)>, StoreError> {
     key_values::get(generation, &place_of(store, at))?.map(|value| codec::decode(PLACE, &value)).transpose()
 }
 
-/// Keeps the record of the write at `at` in the ledger, until so many of its versions are removed.
+/// Keeps the record of the write at `at` in the key-value table, until so many of its versions are removed.
 pub(super) fn keep_record(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,
@@ -157,7 +157,7 @@ impl CollectedWrites {
         }
     }
 
-    /// Moves the records of those that still have versions to the ledger.
+    /// Moves the records of those that still have versions to the key-value table.
     pub(super) fn keep(
         self,
         generation: &DatabaseInstance,

@@ -28,7 +28,7 @@ fn nesting_and_length_are_bounded() {
 }
 
 #[test]
-fn long_chains_are_judged_in_time() {
+fn long_chains_are_validated_in_time() {
     let count = 20_000;
     let chain = |last: &str, operator: &str| {
         let links = (0..count).map(|i| format!("    define p{i}: aaa {operator} p{}\n", i + 1));

@@ -95,8 +95,8 @@ fn a_number_that_its_type_cannot_hold_is_refused() {
         (r#"{"d": "1e400"}"#, false),
         (r#"{"d": "-inf"}"#, false),
     ] {
-        let judged = odd.check_context(&CaveatContext::from_json_text(context).unwrap());
-        assert_eq!(judged.is_ok(), fits, "{context}: {judged:?}");
+        let result = odd.check_context(&CaveatContext::from_json_text(context).unwrap());
+        assert_eq!(result.is_ok(), fits, "{context}: {result:?}");
     }
 }
 

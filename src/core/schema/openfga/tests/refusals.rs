@@ -146,7 +146,7 @@ fn a_constant_that_cannot_be_read_is_refused_in_a_new_model() {
                 let error = refused.error;
                 assert!(error.start.line == 12 && error.message.contains(why), "{expression}: {error:?}");
             }
-            (judged, _) => panic!("{expression}: {judged:?}"),
+            (result, _) => panic!("{expression}: {result:?}"),
         }
     }
 }

@@ -151,7 +151,7 @@ impl<'a> Parser<'a> {
         };
         let hint = if self.begins_comment() {
             "; comments begin with `//`"
-        } else if self.was_to_go_on() {
+        } else if self.continues_on_next_line() {
             "; a statement only continues on the next line if the line ends with an operator"
         } else {
             ""
@@ -161,7 +161,7 @@ impl<'a> Parser<'a> {
 
     /// Whether a statement was meant to go on where its line ended: inside parentheses, or with an operator at the
     /// beginning of the next line.
-    fn was_to_go_on(&self) -> bool {
+    fn continues_on_next_line(&self) -> bool {
         if self.at(TokenKind::Terminator) {
             return self.nesting > 0 && self.current.text != ";";
         }

@@ -70,7 +70,7 @@ impl Parser<'_> {
 
     fn feature(&mut self, settled: bool) -> Outcome<()> {
         self.advance()?;
-        let Some(feature) = Feature::of_word(self.current.text) else {
+        let Some(feature) = Feature::from_word(self.current.text) else {
             let message =
                 format!("unknown feature {}; a schema can use: {}", quoted(self.current.text.trim()), Feature::words());
             return Err(self.wrong(message));

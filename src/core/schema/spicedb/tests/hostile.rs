@@ -40,7 +40,7 @@ fn hostile_nesting_is_refused_and_long_chains_are_not() {
 }
 
 #[test]
-fn a_long_chain_of_names_is_judged_without_recursion() {
+fn a_long_chain_of_names_is_validated_without_recursion() {
     let count = 20_000;
     let permissions = |last: &str| {
         let links = (0..count - 1).map(|i| format!("permission p{i:05} = p{:05}\n", i + 1));

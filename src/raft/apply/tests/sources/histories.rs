@@ -180,9 +180,9 @@ fn is_right(seed: u64) -> bool {
             continue;
         }
         let topic = random.next(TOPICS);
-        let most = 1 + random.next(6);
+        let max_count = 1 + random.next(6);
         let events = &origin.topics[topic][offset(&position, topic)..];
-        let events = events[..events.len().min(most)].to_vec();
+        let events = events[..events.len().min(max_count)].to_vec();
         if events.is_empty() {
             continue;
         }

@@ -239,7 +239,7 @@ fn a_power_cut_in_a_collection_leaves_an_earlier_whole_state() {
 
 /// A reader that was delayed before its pin took effect is checked against the revisions that have expired meanwhile.
 #[test]
-fn a_reader_is_judged_after_it_pinned() {
+fn a_reader_is_checked_after_it_pinned() {
     let (store, _dir) = fresh();
     (0..20).for_each(|n| write_entry(&store, &Entry::Tuples(STORE, vec![(n % 3, n % 2 == 0)])));
     let generation = store.generation();
@@ -441,7 +441,7 @@ fn many_flushes_leave_few_files() {
         let of_family = |file: &rocksdb::LiveFile| file.column_family_name == family.name();
         store.generation().db().live_files().unwrap().iter().filter(|file| of_family(file)).count()
     };
-    let mut most = 0;
+    let mut max_count = 0;
     for n in 1..=FLUSHES {
         let mut batch = store.batch();
         let at = rev(n);
@@ -451,9 +451,9 @@ fn many_flushes_leave_few_files() {
         flush(&store);
         store.generation().db().wait_for_compact(&WaitForCompactOptions::default()).unwrap();
         collect(&mut collector);
-        most = most.max(files(Family::Changelog));
+        max_count = max_count.max(files(Family::Changelog));
     }
-    assert!(most <= 16, "{most} files of the changelog");
+    assert!(max_count <= 16, "{max_count} files of the changelog");
     assert_eq!(changes(&*store, STORE, 0, FLUSHES).len() as u64, FLUSHES);
 }
 
