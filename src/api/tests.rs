@@ -77,7 +77,13 @@ impl ClusterAdmin for TestAdmin {
     }
 
     fn ask_members(&self, _: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
-        async { vec![MemberReport { node_id: 2, report: Err("silent".to_owned()) }] }.boxed()
+        async {
+            vec![MemberReport {
+                node_id: 2,
+                report: Err(quorate_service::CallError::NotSent { address: "a:1".into(), reason: "silent".into() }),
+            }]
+        }
+        .boxed()
     }
 
     fn position(&self) -> Option<NodePosition> {

@@ -1,4 +1,4 @@
-//! Access that ends: the cluster's view of the time, and the removal of expired relationships.
+//! The removal of expired relationships: the task on the leader, and the throttle that leaves the log to others.
 //!
 //! An expired relationship only loses its effect: by another clock it may still be valid. Its removal is final, so no
 //! single clock decides it: `time` asks a majority of the voters, `trust` does not follow if all of them jump, and
@@ -19,9 +19,10 @@ use quorate_storage::store::{ExpiredPage, ExpiringTuple, StateStore};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-pub(crate) use crate::cluster_clock::ClusterClock;
+use crate::attempt::Attempt;
+use crate::clock_trust::ClockTrust;
 use crate::leader::LeaderWatch;
-use crate::propose::{Attempt, Proposer};
+use crate::propose::Proposer;
 use crate::{
     Applied, AppliedMark, ClusterSettings, CommandBody, FeatureLevel, HistoryOptions, Outcome, RemoveExpired, blocking,
 };
@@ -244,63 +245,6 @@ impl ExpirationTask {
             self.search(cursor, now, OLDEST_PROBE_TUPLES).await?.found.first().map_or(now, |first| first.expires_at);
         METRICS.expired_oldest.set(Duration::from_millis(now.0.saturating_sub(oldest.0)).as_secs_f64());
         Ok(())
-    }
-}
-
-// Decides how far the clocks are trusted for irreversible actions. Reads no clock: callers pass the times.
-//
-// All clocks may jump at once if they follow the same server, and a cluster of one has only one clock. The monotonic
-// clock of a leader knows better how much time has passed. So a time that is ahead of it by more than the grace period
-// is trusted only after it has lasted that long: until then the clocks can be corrected, and nothing is lost.
-
-/// The trusted view of the time.
-#[derive(Debug)]
-pub(crate) struct ClockTrust {
-    grace: Duration,
-    /// A correct time, and when it was read, since the process began.
-    known: Option<(Duration, TimestampMs)>,
-    /// The time since which the clocks are too far ahead.
-    doubted_since: Option<Duration>,
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-impl ClockTrust {
-    /// Starts from the cluster's time at the start of the process, `begun`, if there is one.
-    pub(crate) fn new(grace: Duration, begun: TimestampMs) -> Self {
-        let known = (begun.0 > 0).then_some((Duration::ZERO, begun));
-        Self { grace, known, doubted_since: None }
-    }
-
-    /// Whether the clocks are too far ahead to be trusted.
-    pub(crate) fn doubts(&self) -> bool {
-        self.doubted_since.is_some()
-    }
-
-    /// Returns the time up to which expired tuples may be removed. The process has run for `elapsed`, and a majority
-    /// reports `confirmed`.
-    pub(crate) fn until(&mut self, elapsed: Duration, confirmed: TimestampMs) -> TimestampMs {
-        let grace = millis(self.grace);
-        let expected = self.known.map(|(at, time)| time.0.saturating_add(millis(elapsed.saturating_sub(at))));
-        let believed = match expected {
-            Some(expected) if confirmed.0 > expected.saturating_add(grace) => {
-                let since = *self.doubted_since.get_or_insert(elapsed);
-                if elapsed.saturating_sub(since) < self.grace { Some(expected) } else { None }
-            }
-            // A time that is slightly ahead is used, but not stored as known: small steps could add up to any error.
-            Some(expected) if confirmed.0 >= expected => {
-                self.doubted_since = None;
-                Some(confirmed.0)
-            }
-            Some(_) | None => None,
-        };
-        let believed = believed.unwrap_or_else(|| {
-            (self.known, self.doubted_since) = (Some((elapsed, confirmed)), None);
-            confirmed.0
-        });
-        TimestampMs(believed.saturating_sub(grace))
     }
 }
 

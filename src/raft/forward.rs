@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
 
+use crate::attempt::Attempt;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc, forwarding};
-use crate::propose::{Attempt, ProposeError};
+use crate::proposal::ProposeError;
 use crate::{CommandBody, codec};
 
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the

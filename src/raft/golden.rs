@@ -1,6 +1,6 @@
-//! Records as written by the version before feature levels, and messages as written by the version that introduced
-//! them, in hexadecimal (`golden.txt`). They must be readable, and be written identically at the first level, so that
-//! older and newer versions can share a log, a disk and a connection.
+//! Every record of the log and the state, and every message between nodes, in hexadecimal (`golden.txt`), as the first
+//! version that had it wrote it. Each must be readable, and be written identically at the first level, so that older and
+//! newer versions can share a log, a disk and a connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write as _};
@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
 use quorate_core::model::{
@@ -16,17 +19,23 @@ use quorate_core::model::{
     ObjectRef, PointName, Precondition, PreconditionKind, Qualifiers, RelationName, Revision, RolloutBy, RowName,
     RowVersion, SchemaVersionId, SourceName, StoreId, StoreName, StoreUlid, SubjectRef, Suspension, SuspensionScope,
     SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeEnforcementMode,
-    TypeName, UpdateKind,
+    TypeName, TypeRelation, UpdateKind,
 };
+use quorate_storage::store::FileEntry;
+use quorate_wire::quorate::peer::Envelope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::apply::AppliedState;
-use crate::enforcement::PointRequest;
+use crate::attempt::Attempt;
+use crate::enforcement::messages::{
+    Confirmations, LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates, Renewal, RenewalResult,
+    RenewalResults,
+};
 use crate::forward::ForwardedProposal;
-use crate::network::{AdmitReply, PromoteRequest, Rejection};
+use crate::network::snapshot_delegation::{Delegation, DelegationError, DelegationResult};
+use crate::network::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};
 use crate::openraft_types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
-use crate::propose::Attempt;
 use crate::{
     Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
     CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest,
@@ -36,6 +45,7 @@ use crate::{
     SourceLeaseToken, SourceProgress, SourceState, StartRollout, SuspensionChange, SweepStep, TupleChange, WriteModel,
     WriteSchema, WriteTuples, codec,
 };
+use crate::{SourceBound, SourceRefusal, SourceReport, SupportedLevels};
 
 const GOLDEN: &str = include_str!("golden.txt");
 
@@ -57,6 +67,13 @@ impl Golden {
         }
         assert_eq!(codec::decode::<T>(&bytes).as_ref(), Ok(value), "{name}");
         assert_eq!(bytes, codec::encode_at(FeatureLevel::FIRST, value), "{name}");
+    }
+
+    /// Like [`Golden::record`], for a type without equality.
+    fn message<T: Serialize + DeserializeOwned>(&mut self, name: &'static str, value: &T) {
+        let bytes = codec::encode(value);
+        assert_eq!(codec::encode(&codec::decode::<T>(&bytes).expect(name)), bytes, "{name}");
+        self.record(name, &Bytes(bytes));
     }
 }
 
@@ -363,6 +380,189 @@ fn messages(golden: &mut Golden) {
     golden.record("proposed_many", &attempts);
 }
 
+/// The requests and replies of `Append`, `Vote`, `PreVote` and `TransferLeader`, which are openraft's types.
+fn raft_messages(golden: &mut Golden) {
+    let vote = Vote::new_committed(3, 2);
+    let last = Some(log_id(40));
+    let appended: [AppendEntriesResponse<TypeConfig>; 4] = [
+        AppendEntriesResponse::Success,
+        AppendEntriesResponse::PartialSuccess(last),
+        AppendEntriesResponse::Conflict,
+        AppendEntriesResponse::HigherVote(vote),
+    ];
+    golden.message("append_replies", &appended);
+    golden.message("vote_request", &VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true });
+    golden.message("vote_reply", &VoteResponse::<TypeConfig>::new(vote, last, true));
+    golden.message("transfer_request", &TransferLeaderRequest::<TypeConfig>::new(vote, 4, last));
+    let transferred: [TransferLeaderResponse<TypeConfig>; 3] = [
+        Ok(()),
+        Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new_committed(4, 1) }),
+        Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None }),
+    ];
+    golden.message("transfer_replies", &transferred);
+}
+
+/// `Snapshot`, `SnapshotHave`, `SnapshotRest` and `DelegateSnapshot`.
+fn snapshot_messages(golden: &mut Golden) {
+    let vote = Vote::new_committed(3, 2);
+    let last_membership = StoredMembership::new(Some(log_id(40)), membership());
+    let meta = SnapshotMeta { last_log_id: Some(log_id(41)), last_membership };
+    let files = vec![FileEntry { name: "000007.sst".into(), bytes: 4096, blake3: [6; 32] }];
+    golden.message("snapshot_have_request", &files);
+    golden.message("snapshot_have_reply", &vec![1024_u64]);
+    golden.message("snapshot_header", &(vote, meta.clone(), files.clone()));
+    golden.message("snapshot_rest_header", &(vote, meta, files, vec![1024_u64]));
+    golden.message("snapshot_reply", &SnapshotResponse::<TypeConfig>::new(vote));
+    golden.message("delegation_request", &Delegation { to: 4, vote, covering: 41 });
+    let delegated: [DelegationResult; 4] = [
+        None,
+        Some(Ok(vec![1, 2])),
+        Some(Err(DelegationError::Unable("why".into()))),
+        Some(Err(DelegationError::Interrupted("why".into()))),
+    ];
+    golden.message("delegation_replies", &delegated);
+}
+
+/// `Admit`, `Promote` and `ChangeMembers`, with every variant.
+fn membership_messages(golden: &mut Golden) {
+    golden.message("admit_request", &AdmitRequest { address: address() });
+    golden.message("admit_replies", &[Ok(AdmitReply { lineage: 7, node_id: 4 }), Err("why".to_owned())]);
+    golden.message("promote_replies", &[Ok(()), Err(Rejection::NotLeader { leader: None })]);
+    let node_id = 3;
+    let level = FeatureLevel::STORES;
+    let changes = [
+        MemberChange::TransferLeader { to: Some(node_id) },
+        MemberChange::Promote { node_id },
+        MemberChange::Demote { node_id },
+        MemberChange::Remove { node_id },
+        MemberChange::RaiseLevel { to: level },
+    ];
+    golden.message("member_changes", &changes);
+    let supported = SupportedLevels { lowest: FeatureLevel::FIRST, highest: FeatureLevel::LOCALITIES };
+    let errors = [
+        MemberChangeError::NotLeader { leader: Some((2, address())) },
+        MemberChangeError::Busy,
+        MemberChangeError::UnknownNode { node_id },
+        MemberChangeError::NotVoter { node_id },
+        MemberChangeError::NoOtherVoter,
+        MemberChangeError::NotAnswering { node_id },
+        MemberChangeError::Behind { node_id, entries: 9 },
+        MemberChangeError::NotDrained { waited: Duration::from_millis(1500) },
+        MemberChangeError::AnotherLeads { node_id, leader: 2 },
+        MemberChangeError::QuorumAtRisk { voters: BTreeSet::from([1, 2]), answering: BTreeSet::from([1]) },
+        MemberChangeError::LastVoter,
+        MemberChangeError::Removed { node_id },
+        MemberChangeError::Interrupted,
+        MemberChangeError::Unknown("why".into()),
+        MemberChangeError::LevelUnsupported { node_id, supported, level },
+        MemberChangeError::LevelPassed { level },
+        MemberChangeError::NotThere { node_id, why: "why".into() },
+        MemberChangeError::LeaderTooOld { leader: 2 },
+        MemberChangeError::CannotLead { node_id, why: "why".into() },
+    ];
+    golden.message("member_change_errors", &errors);
+}
+
+/// `Propose` and `ReadIndex`, with every reason for which a proposal fails or a command is refused.
+fn proposal_messages(golden: &mut Golden) {
+    let revision = Revision::new(5);
+    golden.message("propose_request", &(7_u128, Arc::new(CommandBody::AdvanceWatermark { oldest: revision })));
+    golden.message("read_index_request", &());
+    golden.message("read_index_replies", &[Ok(revision), Err(Rejection::NotConfirmed("why".into()))]);
+    let errors = [
+        ProposeError::NotProposed("why".into()),
+        ProposeError::Unknown("why".into()),
+        ProposeError::Overloaded,
+        ProposeError::TooLarge { bytes: 9, limit: 8 },
+    ];
+    golden.message("propose_errors", &errors.map(Attempt::GivenUp));
+    let limit = 8;
+    let source = SourceName::new("crm").unwrap();
+    let relation = TypeRelation { object_type: TypeName::new("document").unwrap(), relation: key().relation };
+    let refusals = [
+        Refusal::SchemaChanged { current: Some(revision) },
+        Refusal::PreconditionFailed { position: 1 },
+        Refusal::AlreadyExists { key: key() },
+        Refusal::TooManyDeletes { limit },
+        Refusal::CounterExists,
+        Refusal::UnknownCounter,
+        Refusal::TooManyCounters { limit },
+        Refusal::WouldOrphan { position: 1, example: key() },
+        Refusal::FloorsChanged { current: revision },
+        Refusal::JudgementOutdated,
+        Refusal::KeyReused,
+        Refusal::WrongLevel { current: FeatureLevel::STORES },
+        Refusal::MembersChanged,
+        Refusal::UnknownStore,
+        Refusal::StoreExists,
+        Refusal::TooManyStores { limit },
+        Refusal::TooManyFloors { limit },
+        Refusal::TooManyShadows { limit },
+        Refusal::UnknownVersion,
+        Refusal::TooManyVersions { limit },
+        Refusal::RolloutUnderWay { version: version() },
+        Refusal::NoRollout,
+        Refusal::TooManyPoints { limit },
+        Refusal::PointTaken,
+        Refusal::TermPassed,
+        Refusal::TupleMissing { key: key() },
+        Refusal::TupleDiffers { key: key() },
+        Refusal::ModelExists,
+        Refusal::OwnedBySource { relation: relation.clone(), source: source.clone() },
+        Refusal::TooManySuspensions { limit },
+    ];
+    golden.message("refusals", &refusals);
+    let refusals = [
+        SourceRefusal::Unknown,
+        SourceRefusal::Lost(SourceLeaseToken { epoch: 3, holder: "one".into() }),
+        SourceRefusal::Elsewhere { position: vec![1], stored_at: revision },
+        SourceRefusal::ReconcileDue { reasons: BTreeSet::new() },
+        SourceRefusal::Full { what: SourceBound::Tombstones, limit },
+        SourceRefusal::NotOwned { relation: relation.clone() },
+        SourceRefusal::OwnedBy { relation, source },
+        SourceRefusal::TooMany { limit },
+        SourceRefusal::WouldSweep { rows: 7, of_rows: 9 },
+        SourceRefusal::NoReconcile,
+    ];
+    golden.message("source_refusals", &refusals.map(Refusal::Source));
+    let report = SourceReport { rows: 1, outdated: 2, strays: 3, finished: true, epoch: 4, ..SourceReport::default() };
+    golden.message("source_changed", &Outcome::SourceChanged(report));
+}
+
+/// The requests and replies of `Points`.
+fn point_messages(golden: &mut Golden) {
+    let store = StoreId::new(2);
+    let at = Revision::new(6);
+    let timeout = Duration::from_millis(900);
+    let requests = [
+        PointRequest::Renew(vec![Renewal { instance: 7, registered_at: at, confirmed: 9 }]),
+        PointRequest::Await { store, at, timeout },
+        PointRequest::Confirm(vec![(store, at)]),
+        PointRequest::Survey(store),
+        PointRequest::End { store, instance: 7 },
+        PointRequest::Applied { at, timeout },
+    ];
+    golden.message("point_requests", &requests);
+    let renewed = vec![RenewalResult::Granted, RenewalResult::GivenUp, RenewalResult::NotNow];
+    golden.message::<RenewalResults>("renew_reply", &Ok(renewed));
+    golden.message::<MissingPoints>("await_reply", &Ok(vec![7]));
+    golden.message("confirm_reply", &Confirmations { points: vec![(7, 9)], complete: true });
+    let state = PointState { confirmed: 9, lease_left: timeout, node: 3 };
+    golden.message::<PointStates>("survey_reply", &Ok(vec![(7, state)]));
+    golden.message::<LeaseRemainder>("end_reply", &Ok(timeout));
+    golden.message("applied_reply", &true);
+}
+
+/// The number of each kind in an envelope. A new kind fails here, until its messages are pinned above. The payload of
+/// `Status` is protobuf, as the envelope is.
+fn message_kinds(golden: &mut Golden) {
+    let kinds = (0..=u32::from(u8::MAX)).filter_map(|kind| {
+        let known = MessageKind::of(&Envelope { kind, ..Envelope::default() }).ok()?;
+        Some((kind, format!("{known:?}")))
+    });
+    golden.record("message_kinds", &kinds.collect::<Vec<_>>());
+}
+
 /// Bytes of a record whose type has no equality.
 #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
 struct Bytes(Vec<u8>);
@@ -376,6 +576,12 @@ fn what_the_version_before_feature_levels_wrote_is_read_and_written_the_same() {
     history(&mut golden);
     suspended(&mut golden);
     messages(&mut golden);
+    raft_messages(&mut golden);
+    snapshot_messages(&mut golden);
+    membership_messages(&mut golden);
+    proposal_messages(&mut golden);
+    point_messages(&mut golden);
+    message_kinds(&mut golden);
     assert!(golden.wrong.is_empty(), "these are other bytes than before:\n{}", golden.wrong.join("\n"));
     assert!(golden.lines.is_empty(), "nothing is compared with {:?}", golden.lines.keys());
 }

@@ -14,8 +14,9 @@ use quorate_storage::store::{Collector, RocksStore, StateStore, StoreError};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
-use crate::propose::{Attempt, Proposer};
+use crate::propose::Proposer;
 use crate::{AppliedMark, CommandBody};
 
 // The task that releases old history: every node records its progress, and the leader proposes.

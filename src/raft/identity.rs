@@ -6,7 +6,8 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 
 use crate::codec;
 use crate::log::{LogError, LogStore};
-use crate::replica::{NodeIdentity, ReplicaError};
+use crate::replica_error::ReplicaError;
+use crate::replica_options::NodeIdentity;
 
 /// Marks an empty log and an empty state as belonging to `membership`. The log's mark is synced.
 pub(crate) async fn write(

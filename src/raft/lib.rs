@@ -6,16 +6,19 @@
 
 mod apply;
 mod blocking;
+mod clock_skew;
 mod cluster_clock;
 mod codec;
 mod commands;
 mod election;
 mod entry_record;
 mod overload;
+mod peer_clocks;
 
 #[cfg(test)]
 mod storage_tests;
 
+mod clock_trust;
 mod expiration;
 mod flow_control;
 mod forward;
@@ -37,14 +40,19 @@ mod replication_lag;
 
 mod network;
 
+mod attempt;
 mod enforcement;
+mod proposal;
 mod propose;
 
 mod read_index;
 
 mod in_memory_log;
+mod member_reports;
 mod openraft_types;
 mod replica;
+mod replica_error;
+mod replica_options;
 pub mod simulation;
 mod snapshot;
 mod sources;
@@ -82,12 +90,13 @@ pub use feature_level::{FeatureLevel, SupportedLevels};
 pub use history_retention::HistoryOptions;
 pub use in_memory_log::InMemoryLog;
 pub use log::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
+pub use member_reports::MemberReport;
 pub use members::{
     AdmissionError, MemberChange, MemberChangeError, MemberChangeResult, request_admission, request_promotion,
 };
 pub use network::{Announcement, CallError, Connections, NodeRemoval, PeerServer, Rpc, Transport};
+pub use proposal::{Applied, Propose, ProposeError};
 pub use propose::Proposer;
-pub use propose::{Applied, Propose, ProposeError};
 pub use read_index::ReadIndex;
 pub use recovery::{BackupFiles, BackupState};
 pub use recovery::{
@@ -95,9 +104,9 @@ pub use recovery::{
     previous_clusters, restore,
 };
 pub use replica::Replica;
-pub use replica::ReplicaError;
-pub use replica::{NodeIdentity, ReplicaOptions};
-pub use snapshot::SnapshotProgress;
+pub use replica_error::ReplicaError;
+pub use replica_options::{NodeIdentity, ReplicaOptions};
+pub use snapshot::{SnapshotError, SnapshotProgress};
 pub use sources::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
     RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
@@ -105,7 +114,6 @@ pub use sources::{
     unapplied_rows, unsent_rows,
 };
 pub use state_machine::AppliedMark;
-pub use status::MemberReport;
 pub use status::{MemberStatus, ReplicaStatus, Role};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::{apply_alone, floors_of, level_of, log_time_of, quick_replica, shadow_of, suspensions_of};

@@ -11,26 +11,28 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use quorate_core::model::{Effect, Error, ErrorCode, Revision};
+
 use quorate_runtime::clock::{WallClock, monotonic};
 #[cfg(feature = "mutants")]
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::part_of_trace;
-use serde::{Deserialize, Serialize, Serializer};
+
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
 
 use crate::apply::ClusterSettings;
+use crate::attempt::Attempt;
+use crate::cluster_clock::ClusterClock;
 use crate::codec::RECORD_BYTES;
-use crate::expiration::ClusterClock;
 use crate::flow_control::{FlowControl, bulk_tuples};
 use crate::forward::{Forwarder, removed};
 use crate::leader::LeaderWatch;
 use crate::network::{Peers, Rejection};
 use crate::overload::OverloadDetector;
+use crate::proposal::{Applied, Propose, ProposeError};
 use crate::state_machine::Raft;
-use crate::{Command, CommandBody, FeatureLevel, Outcome, codec, read_index};
+use crate::{Command, CommandBody, FeatureLevel, codec, read_index};
 
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -156,7 +158,7 @@ impl Proposer {
         {
             return Attempt::Applied(Applied { repeated: true, ..first });
         }
-        let command = Command::new(op_id, self.clock.stamp(), body);
+        let command = Command::new(op_id, self.clock.command_time(), body);
         let raft = self.raft.clone();
         let flow = Arc::clone(&self.flow);
         // Until it is on a majority of disks, and applied here.
@@ -335,109 +337,6 @@ impl Propose for Proposer {
     }
 }
 
-// The result of one attempt to propose, and its form between nodes.
-
-/// The result of one attempt to propose.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "AttemptWire<Applied, ProposeError, Rejection>")]
-pub(crate) enum Attempt {
-    /// It was committed and applied.
-    Applied(Applied),
-    /// The attempt ended, and must not be repeated.
-    GivenUp(ProposeError),
-    /// The command certainly entered no log, and another node, or this one later, may accept it.
-    Rejected(Rejection),
-}
-
-/// The form of an attempt between nodes, which predates the names above.
-type AttemptWire<A, E, R> = Result<Result<A, E>, R>;
-
-impl Serialize for Attempt {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let told: AttemptWire<&Applied, &ProposeError, &Rejection> = match self {
-            Self::Applied(applied) => Ok(Ok(applied)),
-            Self::GivenUp(error) => Ok(Err(error)),
-            Self::Rejected(rejection) => Err(rejection),
-        };
-        told.serialize(serializer)
-    }
-}
-
-impl From<AttemptWire<Applied, ProposeError, Rejection>> for Attempt {
-    fn from(told: AttemptWire<Applied, ProposeError, Rejection>) -> Self {
-        match told {
-            Ok(Ok(applied)) => Self::Applied(applied),
-            Ok(Err(error)) => Self::GivenUp(error),
-            Err(rejection) => Self::Rejected(rejection),
-        }
-    }
-}
-
-// The interface for the services: propose a command, and learn where it was applied and with which outcome.
-
-/// The result of an entry that was committed and applied. The same on every node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
-    /// The log index of its effect: the zookie of the write. For a repetition, the index of the first request's effect.
-    pub revision: Revision,
-    /// Its outcome.
-    pub outcome: Outcome,
-    /// Whether it repeats a request that already took effect, and so changed nothing.
-    pub repeated: bool,
-}
-
-impl Applied {
-    /// The result of an entry that repeats no earlier request.
-    #[must_use]
-    pub fn first(revision: Revision, outcome: Outcome) -> Self {
-        Self { revision, outcome, repeated: false }
-    }
-}
-
-/// Why a proposal has no outcome.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum ProposeError {
-    /// The command certainly did not enter the log. Trying again is safe.
-    #[error("nothing was written: {0}")]
-    NotProposed(String),
-    /// The command may or may not take effect.
-    #[error("the outcome of the write is unknown: {0}")]
-    Unknown(String),
-    /// Too many proposals are waiting. The command certainly did not enter the log.
-    #[error("nothing was written: too many writes are waiting; slow down and try again")]
-    Overloaded,
-    /// The command is larger than a log entry may be. It certainly did not enter the log.
-    #[error(
-        "nothing was written: the request needs {bytes} bytes in the log, but the limit is {limit}; split it (for a \
-         schema, remove fewer definitions and relations at once)"
-    )]
-    TooLarge {
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        limit: usize,
-    },
-}
-
-impl From<ProposeError> for Error {
-    fn from(error: ProposeError) -> Self {
-        let code = match &error {
-            ProposeError::NotProposed(_) => ErrorCode::Unavailable,
-            ProposeError::Unknown(_) => ErrorCode::OutcomeUnknown,
-            ProposeError::Overloaded => ErrorCode::ResourceExhausted,
-            ProposeError::TooLarge { .. } => ErrorCode::InvalidArgument,
-        };
-        let effect = if code == ErrorCode::OutcomeUnknown { Effect::Unknown } else { Effect::None };
-        Self::new(code, error.to_string()).with_effect(effect)
-    }
-}
-
-/// Replicates commands. On a node that does not lead, the proposal is forwarded.
-pub trait Propose: Send + Sync {
-    /// Proposes `body` and waits until the leader has committed and applied it.
-    fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>>;
-}
-
 // Work that is completed even if nobody waits for it any more.
 
 /// Runs `W` where it is awaited, without the cost of a task of its own. If the waiting side goes away, a task takes
@@ -476,11 +375,9 @@ impl<W: Future<Output: Send> + Send + 'static> Drop for Unattended<W> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::sync::oneshot;
-
     use super::*;
+    use std::time::Duration;
+    use tokio::sync::oneshot;
 
     #[tokio::test]
     async fn it_ends_with_and_without_somebody_who_waits() {

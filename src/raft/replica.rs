@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::Fatal;
+
 use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftLogStorage;
 use quorate_core::model::{Revision, SuspensionHistory};
@@ -15,7 +15,7 @@ use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_storage::graph::Graphs;
-use quorate_storage::store::{CheckpointStore, Footprint, MetaKey, RocksStore, StateStore, StoreError, StoreOptions};
+use quorate_storage::store::{CheckpointStore, Footprint, MetaKey, RocksStore, StateStore, StoreOptions};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -25,19 +25,22 @@ use crate::enforcement::EnforcementPoints;
 use crate::expiration::ExpirationTask;
 use crate::history_retention::{HistoryOptions, WatermarkTask};
 use crate::leader::LeaderWatch;
-use crate::log::{LogCounters, LogError, LogStore};
+use crate::log::{LogCounters, LogStore};
 use crate::log_retention::{CatchUpRetention, LogPurger, LogRetention, SnapshotTransfers};
 use crate::network::ActiveDelegations;
-use crate::network::{AdmitReply, Announcement, Network, PeerIdentity, Peers, Rejection, Transport};
+use crate::network::{AdmitReply, Network, PeerIdentity, Peers, Rejection, Transport};
 use crate::openraft_types::TypeConfig;
-use crate::propose::{Applied, Propose, Proposer};
+use crate::proposal::{Applied, Propose};
+use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
+use crate::replica_error::{ReplicaError, cause_of};
+use crate::replica_options::{NodeIdentity, ReplicaOptions};
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::{AppliedMark, Raft, StateMachine};
 use crate::status::ReplicaStatus;
 use crate::{
-    CommandBody, FeatureLevel, NodeAddress, Outcome, SourceSummary, SupportedLevels, blocking, enforcement,
-    graph_loader, history_retention, identity, read_index, suspension_expiry,
+    CommandBody, NodeAddress, Outcome, SourceSummary, blocking, enforcement, graph_loader, history_retention, identity,
+    read_index, suspension_expiry,
 };
 
 type Metrics = RaftMetrics<TypeConfig>;
@@ -164,7 +167,7 @@ impl Replica {
             kept: keeping,
         };
         tokio::spawn(stopping.clone().run_until_cancelled_owned(keeper.run()));
-        let beating = timeouts::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat);
+        let beating = heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat);
         tokio::spawn(stopping.clone().run_until_cancelled_owned(beating));
         let advance = WatermarkTask {
             options: options.history,
@@ -525,121 +528,4 @@ pub(crate) fn log_dir(dir: &Path) -> PathBuf {
 /// The folder of its state.
 pub(crate) fn state_dir(dir: &Path) -> PathBuf {
     dir.join("state")
-}
-
-// What a replica needs to know of its node.
-
-/// A node's cluster, and its id there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NodeIdentity {
-    /// The cluster's lineage.
-    pub lineage: u64,
-    /// The node's id in it, never used before and never again.
-    pub node_id: u64,
-}
-
-impl NodeIdentity {
-    /// The id of the node that a cluster begins with.
-    pub const FIRST_NODE_ID: u64 = 1;
-}
-
-/// What a replica needs to know of its node.
-#[derive(Debug, Clone)]
-pub struct ReplicaOptions {
-    /// The data folder.
-    pub dir: PathBuf,
-    /// The cluster and node that the data belongs to.
-    pub membership: NodeIdentity,
-    /// Interval of the leader's heartbeats.
-    pub heartbeat: Duration,
-    /// Shortest and longest silence of the leader before a follower stands for election.
-    pub election_timeout: (Duration, Duration),
-    /// Log entries after which a snapshot is made.
-    pub snapshot_after_entries: u64,
-    /// Log entries kept behind a snapshot for followers that are a little late.
-    pub keep_entries: u64,
-    /// The disk budget of the log, in bytes, while more is kept for members that catch up.
-    pub keep_log_bytes: u64,
-    /// The maximum number of concurrent writes.
-    pub waiting_writes: usize,
-    /// How much history is kept.
-    pub history: HistoryOptions,
-    /// The state store's options.
-    pub store: StoreOptions,
-    /// Memory for the graph in front of the store; 0 for none.
-    pub graph_bytes: usize,
-    /// The announcement of this node.
-    pub announcement: Announcement,
-}
-
-// Why a replica does not start, or stops by itself.
-
-/// Why a replica could not be opened or made.
-#[derive(Debug, thiserror::Error)]
-pub enum ReplicaError {
-    /// The log database failed.
-    #[error(transparent)]
-    Log(#[from] LogError),
-    /// The state database failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The snapshot folder failed.
-    #[error("snapshots: {0}")]
-    Snapshots(std::io::Error),
-    /// The data belongs to another node.
-    #[error(
-        "{what} belongs to {found}, not to {expected}: the data of two nodes was mixed, or part of it was removed. Move \
-         the whole data folder away, and join as a new node with an empty one"
-    )]
-    Foreign {
-        /// The part of the data.
-        what: &'static str,
-        /// Its owner.
-        found: String,
-        /// The expected owner.
-        expected: String,
-    },
-    /// The data is from a cluster at a level that this program does not support.
-    #[error(
-        "the data is from a cluster at feature level {level}, but this version only supports {supported}: start the \
-         previous version, or a newer one"
-    )]
-    Level {
-        /// The cluster's level.
-        level: FeatureLevel,
-        /// The levels that this program supports.
-        supported: SupportedLevels,
-    },
-    /// The Raft settings do not fit together.
-    #[error("raft settings: {0}")]
-    Settings(String),
-    /// openraft refused to start.
-    #[error("the replica could not start: {0}")]
-    Start(String),
-}
-
-/// The cause of a fault in plain words: for one of the disk, openraft says first, in its own terms, what it was doing.
-pub(crate) fn cause_of(fault: &Fatal<TypeConfig>) -> String {
-    if *fault == Fatal::Panicked {
-        return "a part of it panicked; the log says where".to_owned();
-    }
-    let text = fault.to_string();
-    text.rsplit_once("std::io::error::Error: ").map_or(text.as_str(), |(_, cause)| cause).to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io;
-
-    use openraft::{ErrorSubject, ErrorVerb, StorageError};
-
-    use super::*;
-
-    #[test]
-    fn a_fault_of_the_disk_is_told_without_terms_of_the_library() {
-        let full = io::Error::other("the log could not be synced: No space left on device");
-        let fault = StorageError::from_io_error(ErrorSubject::LogIndex(7), ErrorVerb::Write, full);
-        assert_eq!(cause_of(&Fatal::StorageError(fault)), "the log could not be synced: No space left on device");
-        assert!(cause_of(&Fatal::Panicked).contains("panicked"));
-    }
 }

@@ -41,7 +41,7 @@ impl LogEndHistory {
     }
 
     /// Publishes the lateness of the members whose last index is known.
-    pub(crate) fn tell(&self, now: Instant, matched: &BTreeMap<u64, u64>) {
+    pub(crate) fn publish(&self, now: Instant, matched: &BTreeMap<u64, u64>) {
         // Removes the values of former members.
         METRICS.member_lateness.clear();
         for (member, matched) in matched {

@@ -16,7 +16,9 @@ use crate::codec::{self, CodecError};
 use crate::log::{LogCounters, LogDevice, LogStore};
 use crate::network::{MessageKind, Transport};
 use crate::openraft_types::Entry;
-use crate::replica::{NodeIdentity, Replica, ReplicaError, ReplicaOptions};
+use crate::replica::Replica;
+use crate::replica_error::ReplicaError;
+use crate::replica_options::{NodeIdentity, ReplicaOptions};
 use crate::{Command, identity};
 
 /// The dependencies of a replica.

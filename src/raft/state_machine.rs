@@ -1,4 +1,5 @@
-//! openraft's state machine over the state store: apply, and snapshots by checkpoint.
+//! openraft's state machine over the state store: apply, and snapshots by checkpoint. Brief entries are applied on the
+//! current thread, others on a thread that may block.
 
 use std::collections::BTreeSet;
 use std::io;

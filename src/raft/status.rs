@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant as _, ServerState};
 use quorate_core::model::{Locality, Revision};
@@ -13,7 +12,7 @@ use quorate_storage::store::Footprint;
 use crate::apply::ClusterSettings;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
-use crate::replica::Replica;
+
 use crate::state_machine::AppliedMark;
 use crate::{NodeAddress, SupportedLevels};
 
@@ -158,31 +157,5 @@ impl ReplicaStatus {
             settings,
             warnings,
         }
-    }
-}
-
-// The status reports of the members, for an overview of the cluster.
-//
-// A report is a message of the API layer; nothing here reads it.
-
-/// The answer of another member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberReport {
-    /// Its id.
-    pub node_id: u64,
-    /// Its report, or why there is none.
-    pub report: Result<Vec<u8>, String>,
-}
-
-impl Replica {
-    /// Asks all other members at once for their reports, for `timeout` at most.
-    pub async fn ask_members(&self, timeout: Duration) -> Vec<MemberReport> {
-        let me = self.node_id();
-        let others = self.status().members.into_iter().filter(|member| member.node_id != me);
-        let asked = others.map(|member| async move {
-            let said = self.peers().ask_status(&member.address.peer, member.node_id, timeout).await;
-            MemberReport { node_id: member.node_id, report: said.map_err(|error| error.to_string()) }
-        });
-        join_all(asked).await
     }
 }

@@ -1,4 +1,5 @@
-//! Crashes between the steps of append, vote, purge and apply, and of making and installing snapshots.
+//! Crashes between the steps of append, vote, purge and apply, and of making and installing snapshots. Also runs openraft's
+//! own storage suite.
 //!
 //! The log keeps unsynced data in the process, so a copy of its folder while it is open is what a power cut would
 //! leave.

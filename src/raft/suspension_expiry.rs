@@ -11,8 +11,9 @@ use quorate_core::model::SuspensionHistory;
 use quorate_runtime::{log_debug, log_info};
 use tokio::sync::watch;
 
+use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
-use crate::propose::{Attempt, Proposer};
+use crate::propose::Proposer;
 use crate::{ChangeSuspensions, CommandBody};
 
 /// The time between two looks at the clocks, while a suspension has an end.

@@ -77,7 +77,9 @@ pub use quorate_core::engine::{
     FoundResource, FoundSubject, Proof, ResourceQuestion, Step, SubjectQuestion, TupleProof, Verdict,
 };
 pub use quorate_core::model::{RolloutShare, SchemaVersionId};
-pub use quorate_raft::{Enforcement, FeatureLevel, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress};
+pub use quorate_raft::{
+    CallError, Enforcement, FeatureLevel, MemberChange, MemberChangeResult, MemberReport, SnapshotProgress,
+};
 pub use quorate_storage::store::Footprint;
 pub use schema::{
     ComputableQuestion, Obstacle, ReflectionAnswer, SchemaAnswer, SchemaPlan, SchemaService, WriteSchema,

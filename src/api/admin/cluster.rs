@@ -228,7 +228,7 @@ fn from_member(member: MemberStatus) -> wire::Member {
 /// Decodes the report of another member. The member may have another version; an invalid report counts as a failure.
 fn from_report(said: MemberReport) -> wire::MemberReport {
     let MemberReport { node_id, report } = said;
-    let read = report.and_then(|bytes| {
+    let read = report.map_err(|error| error.to_string()).and_then(|bytes| {
         wire::StatusResponse::decode(bytes.as_slice()).map_err(|error| format!("it answered in another form: {error}"))
     });
     match read {
@@ -379,7 +379,10 @@ mod tests {
         let said = |report| from_report(MemberReport { node_id: 2, report });
         let status = wire::StatusResponse { node_id: 2, ..wire::StatusResponse::default() };
         assert_eq!(said(Ok(status.encode_to_vec())).status, Some(status));
-        for bad in [Ok(b"\xff\xff".to_vec()), Err("no reply".to_owned())] {
+        for bad in [
+            Ok(b"\xff\xff".to_vec()),
+            Err(quorate_service::CallError::NotSent { address: "a:1".into(), reason: "no reply".into() }),
+        ] {
             let found = said(bad);
             assert!(found.status.is_none() && !found.failure.is_empty(), "{found:?}");
         }

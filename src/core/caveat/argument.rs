@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use serde_json::Value as Json;
 
 use super::attribute_value::ValueType;
-use super::compiled_caveat::Dialect;
+use super::dialect::Dialect;
 use super::json_values::convert;
 use super::parameter_type::ParameterType;
 use super::value::{Value, compare_numbers};
@@ -45,12 +45,12 @@ impl ArgumentValue {
     }
 
     /// A value from the context of a request. The error says what was expected.
-    pub fn of_context(of: &ParameterType, json: &Json) -> Result<Self, String> {
+    pub(crate) fn of_context(of: &ParameterType, json: &Json) -> Result<Self, String> {
         convert(Dialect::Spicedb, of, json).map(Self)
     }
 
     /// A constant of a schema. Unlike a number of a context, a whole number is exact, and refused if it is too large.
-    pub fn of_constant(of: &ParameterType, json: &Json) -> Result<Self, String> {
+    pub(crate) fn of_constant(of: &ParameterType, json: &Json) -> Result<Self, String> {
         match (of, json) {
             (ParameterType::Int | ParameterType::Uint, Json::Number(number)) if !number.is_f64() => {
                 convert(Dialect::Openfga, of, &Json::String(number.to_string())).map(Self)

@@ -10,7 +10,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Value as Json;
 
-use super::compiled_caveat::Dialect;
+use super::dialect::Dialect;
 use super::parameter_type::ParameterType;
 use super::time::{self, Timestamp};
 use super::value::{Key, Value};

@@ -11,6 +11,7 @@ mod attribute_value;
 mod compiled_caveat;
 mod comprehension;
 mod context;
+mod dialect;
 mod error;
 mod evaluate;
 mod formatter;
@@ -38,8 +39,8 @@ mod property_tests;
 
 pub use argument::{ArgumentValue, EqualitySide};
 pub use attribute_value::{ValueError, ValueType};
-pub use compiled_caveat::Dialect;
 pub use compiled_caveat::{Caveat, CaveatOutcome, MAX_EXPRESSION_BYTES};
 pub use context::{CaveatContext, ContextParseError};
+pub use dialect::Dialect;
 pub use error::{CompileError, ContextError, EvaluationError};
 pub use parameter_type::{ParameterType, ParameterTypeError};

@@ -1,5 +1,5 @@
-//! Translates patterns from the syntax of RE2, as Go reads it, to that of the `regex` crate, with the same meaning.
-//! Refuses syntax that only one of the two has.
+//! Translates patterns from the syntax of RE2, as Go reads it, to that of the `regex` crate, with the same meaning. Refuses
+//! syntax that only one of the two has. Compiles the result, within limits of size.
 
 use regex::{Regex, RegexBuilder};
 

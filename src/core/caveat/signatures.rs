@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ast::Operator;
-use super::compiled_caveat::Dialect;
+use super::dialect::Dialect;
 use super::types::Type;
 
 /// A function.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ast::{ComprehensionExpr, ComprehensionKind, Element, Entry, Expr, Kind};
-use super::compiled_caveat::Dialect;
+use super::dialect::Dialect;
 use super::error::CompileError;
 use super::functions;
 use super::parameter_type::ParameterType;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::compiled_caveat::Dialect;
+use super::dialect::Dialect;
 use super::parameter_type::ParameterType;
 
 /// The type of an expression.

@@ -1,4 +1,5 @@
-//! The values that expressions compute with. Lists, maps and texts are shared, so that a value is cheap to copy.
+//! The values that expressions compute with. Lists, maps and texts are shared, so that a value is cheap to copy. Shared
+//! contents carry their weight, which bounds the work on them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

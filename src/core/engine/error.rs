@@ -1,4 +1,4 @@
-//! Why a check has no answer.
+//! Why a check or a lookup has no answer.
 
 use crate::caveat::{ContextParseError, EvaluationError};
 use crate::model::{Error, ErrorCode, ObjectId, ObjectRef, RelationName, SuspensionStart, TypeName};

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use super::check::resource_member;
+use super::expanded_tree::{ExpandedBody, ExpandedTree};
 use super::{CancelToken, CheckError, Plan, suspension};
 use crate::model::limits::EXPAND_LEVELS;
 use crate::model::{Error, ErrorCode, ObjectRef, Qualifiers, RelationName, SubjectRef, SuspendedSubjects, TimestampMs};
@@ -19,30 +20,6 @@ use crate::store::{StoreError, SubjectRow, TupleReader};
 const PARTS_PER_CANCEL_CHECK: usize = 1024;
 /// The most nodes and subjects of one tree.
 const MAX_PARTS: usize = 100_000;
-
-/// A node, which describes a relation or permission on an object.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpandedTree {
-    /// The object.
-    pub object: ObjectRef,
-    /// The relation or permission.
-    pub relation: RelationName,
-    /// The content.
-    pub body: ExpandedBody,
-}
-
-/// The content of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExpandedBody {
-    /// Any of these.
-    Union(Vec<ExpandedTree>),
-    /// All of these.
-    Intersection(Vec<ExpandedTree>),
-    /// The first without the others.
-    Exclusion(Vec<ExpandedTree>),
-    /// These subjects, in the order of the store.
-    Subjects(Vec<SubjectRef>),
-}
 
 /// Why there is no tree.
 #[derive(Debug, thiserror::Error)]

@@ -8,9 +8,11 @@ mod attribute_property_tests;
 #[cfg(test)]
 mod attribute_tests;
 mod budget;
+mod cancel_token;
 mod check;
 mod error;
 mod expand;
+mod expanded_tree;
 mod explanation;
 #[cfg(test)]
 mod language_tests;
@@ -24,11 +26,12 @@ mod suspension;
 #[cfg(test)]
 mod testbed;
 
-pub use budget::CancelToken;
 pub use budget::{Budget, DEFAULT_MAX_CAVEAT_STEPS, DEFAULT_MAX_DEPTH, DEFAULT_MAX_STEPS};
+pub use cancel_token::CancelToken;
 pub use check::{CheckContext, CheckItem, CheckOutcome, check, check_bulk, check_call, explain};
 pub use error::CheckError;
-pub use expand::{ExpandError, ExpandedBody, ExpandedTree, expand};
+pub use expand::{ExpandError, expand};
+pub use expanded_tree::{ExpandedBody, ExpandedTree};
 pub use explanation::{
     CallProof, CaveatProof, CaveatResult, Condition, Explanation, ExplanationLimits, Proof, Step, TupleProof, Verdict,
 };

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
 
-use super::btree::{GraphFull, Id};
+use super::entry::{GraphFull, Id};
 use crate::model::ObjectId;
 
 /// Ids in a piece.

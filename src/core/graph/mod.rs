@@ -23,6 +23,7 @@
 //! was deleted, until the graph is rebuilt.
 
 mod btree;
+mod entry;
 mod id_interner;
 mod recent_states;
 mod relationship_kinds;
@@ -32,7 +33,7 @@ mod tests;
 mod view;
 mod writer;
 
-pub use btree::GraphFull;
+pub use entry::GraphFull;
 pub use recent_states::{Graph, GraphRevision, GraphSize};
 pub use state::RelationSet;
 pub use view::GraphView;

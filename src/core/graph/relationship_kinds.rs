@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
 
-use super::btree::{GraphFull, KindId};
+use super::entry::{GraphFull, KindId};
 use crate::model::{RelationName, TupleKey, TypeName};
 use crate::store::Probe;
 

@@ -1,11 +1,13 @@
-//! Everything that the graph holds at one revision. Cloning it only increments a few reference counters.
+//! Everything that the graph holds at one revision, and the set of relations that it holds. Cloning a state only increments a
+//! few reference counters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use super::btree::{Entry, EntryKey, EntryOrder, GraphFull, Id, KindId, Tree};
+use super::btree::{EntryOrder, Tree};
+use super::entry::{Entry, EntryKey, GraphFull, Id, KindId};
 use super::id_interner::Ids;
 use super::relationship_kinds::{RelationshipKinds, names_of};
 use crate::model::{ObjectId, Qualifiers, RelationName, Revision, Tuple, TupleKey, TypeName};

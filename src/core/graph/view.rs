@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::btree::Entry;
+use super::entry::Entry;
 use super::state::State;
 use crate::model::{
     ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, SubjectRelationFilter, Tuple, TupleFilter, TupleKey,

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::btree::{Entry, GraphFull};
+use super::entry::{Entry, GraphFull};
 use super::recent_states::{Graph, GraphRevision, GraphSize};
 use super::state::{RelationSet, State};
 use crate::model::{Revision, Tuple, TupleKey};

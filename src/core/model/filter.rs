@@ -1,4 +1,4 @@
-//! Filters over tuples, as reads, deletes and preconditions use them.
+//! Filters over tuples, as reads, deletes and preconditions use them. A counter is a filter with a name.
 
 use serde::{Deserialize, Serialize};
 

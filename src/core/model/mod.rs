@@ -9,6 +9,7 @@ mod filter;
 mod filter_index;
 mod id_escaping;
 mod key_binding;
+mod language;
 pub mod limits;
 mod locality;
 mod name;
@@ -20,6 +21,7 @@ mod store;
 mod suspension;
 mod suspension_history;
 mod tuple;
+mod tuple_update;
 mod ulid;
 mod write_record;
 
@@ -33,6 +35,7 @@ pub use filter_index::FilterIndex;
 pub(crate) use id_escaping::is_unescaped;
 pub use id_escaping::{escape_id, needs_escape};
 pub use key_binding::KeyBinding;
+pub use language::Language;
 pub use locality::Locality;
 pub use name::{
     CaveatName, CounterName, IdempotencyKey, NameError, ObjectId, PlaceName, PointName, RelationName, SourceName,
@@ -40,7 +43,6 @@ pub use name::{
 };
 pub use reference::{ObjectRef, SubjectRef};
 pub use revision::{Revision, StoreId};
-pub use schema_version::Language;
 pub use schema_version::{
     KeptSchema, RetiredSchema, Rollout, RolloutBy, RolloutShare, SchemaReleases, SchemaVersionId, text_hash,
 };
@@ -51,8 +53,7 @@ pub use suspension::{
     SuspensionUpdateKind,
 };
 pub use suspension_history::{Suspension, SuspensionHistory, SuspensionScope, SuspensionTerms};
-pub use tuple::{
-    CaveatUse, Precondition, PreconditionKind, Qualifiers, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
-};
+pub use tuple::{CaveatUse, Qualifiers, TimestampMs, Tuple, TupleKey};
+pub use tuple_update::{Precondition, PreconditionKind, TupleUpdate, UpdateKind};
 pub use ulid::{ModelUlid, StoreUlid};
 pub use write_record::{Author, WriteRecord};

@@ -1,4 +1,5 @@
-//! Names: object types, relations and object ids, each valid by construction.
+//! Names: object types, relations and object ids, each valid by construction. A thread shares the texts of names that come
+//! again and again.
 //!
 //! A new name follows the grammar of the authzed.api.v1 wire protocol, so that whatever SpiceDB accepts is accepted
 //! here. A name from a disk or from another node was accepted before, by the grammar of its language. It is only

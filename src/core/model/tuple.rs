@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectRef, RelationName, SubjectRef, TupleFilter};
+use super::{ObjectRef, RelationName, SubjectRef};
 
 /// What identifies a tuple. Qualifiers are not part of the identity, as in SpiceDB.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -94,67 +94,4 @@ impl Tuple {
         let relations = relation.as_str().len() + subject.relation.as_ref().map_or(0, |name| name.as_str().len());
         DIVIDERS + object(resource) + object(&subject.object) + relations + caveat
     }
-}
-
-// Changes to tuples and the preconditions that guard them.
-
-/// What to do with one tuple.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum UpdateKind {
-    /// Write; refuse the whole request when the tuple exists.
-    Create,
-    /// Write, whether or not it exists.
-    Touch,
-    /// Remove; nothing happens when it does not exist.
-    Delete,
-    /// [`UpdateKind::Create`] for the one value of an attribute: also removes the other tuples of its resource and
-    /// relation. Only in the log, where the node that validated the write puts it; watchers see what it did.
-    CreateValue,
-    /// The same for [`UpdateKind::Touch`].
-    TouchValue,
-}
-
-impl UpdateKind {
-    /// Whether it removes the other tuples of its resource and relation.
-    #[must_use]
-    pub fn replaces(self) -> bool {
-        self.unmarked() != self
-    }
-
-    /// What it does to its own tuple.
-    #[must_use]
-    pub fn unmarked(self) -> Self {
-        match self {
-            Self::Create | Self::CreateValue => Self::Create,
-            Self::Touch | Self::TouchValue => Self::Touch,
-            Self::Delete => Self::Delete,
-        }
-    }
-}
-
-/// One change. A delete ignores the qualifiers.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct TupleUpdate {
-    /// What to do.
-    pub kind: UpdateKind,
-    /// With which tuple.
-    pub tuple: Tuple,
-}
-
-/// How a precondition uses its filter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum PreconditionKind {
-    /// At least one tuple matches.
-    MustMatch,
-    /// No tuple matches.
-    MustNotMatch,
-}
-
-/// A condition on the state before the updates of the same request, checked when the log is applied.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Precondition {
-    /// What must hold.
-    pub kind: PreconditionKind,
-    /// Which tuples to look for.
-    pub filter: TupleFilter,
 }

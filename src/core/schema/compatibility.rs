@@ -1,4 +1,5 @@
-//! Guards: the tuples that must not exist for a schema change to be safe.
+//! Guards: the tuples that must not exist for a schema change to be safe. Also whether a change matters to those who still
+//! decide by the previous schema.
 //!
 //! Invariant: when every stored tuple is allowed by the old schema and none matches a guard, every stored tuple is
 //! allowed by the new one; and a tuple that matches a guard is not allowed by the new one. The property test below

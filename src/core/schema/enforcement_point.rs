@@ -1,5 +1,6 @@
-//! Which relations the answers to some questions can depend on, found without looking at data. Whoever has all
-//! relationships of these relations answers the questions as a node does.
+//! Which relations the answers to some questions can depend on, found without looking at data. Whoever has all relationships
+//! of these relations answers the questions as a node does. A key can limit the questions and the number of its enforcement
+//! points.
 
 use std::collections::BTreeSet;
 use std::fmt;

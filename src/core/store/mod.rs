@@ -9,6 +9,7 @@ mod interface;
 mod memory;
 mod memory_state;
 mod memory_view;
+mod probe;
 pub mod revision_bounds;
 mod stored_schema;
 pub mod writer;
@@ -20,10 +21,11 @@ pub use interface::ScanOrder;
 pub use interface::StoreCatalog;
 pub use interface::{
     ChangeRecord, CommitObserver, CommittedChange, ExpiredChanges, ExpiredPage, ExpiringTuple, KeyValueVisitor,
-    KeyValues, MetaKey, Probe, ProbeHint, ReadView, RequestRecord, StateBatch, StateStore, StorageTier, StoreChange,
-    SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of, time_of,
+    KeyValues, MetaKey, ReadView, RequestRecord, StateBatch, StateStore, StorageTier, StoreChange, SubjectRow,
+    TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of, time_of,
 };
 pub use memory::{MemoryBatch, MemoryStore};
 pub use memory_state::MemoryState;
 pub use memory_view::MemoryView;
+pub use probe::{Probe, ProbeHint};
 pub use stored_schema::{ModelBatch, Models, StoredModel, StoredSchema};

@@ -1,4 +1,5 @@
-//! Text as people save it: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends of any system.
+//! Text as people save it: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends of any system. Reads it
+//! as UTF-8, and says where and why an input is not text.
 //!
 //! This module depends on no other: it returns UTF-8 with `\n` at the end of lines, or the line and column where it
 //! cannot, and must not know what the text means.

@@ -9,41 +9,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use quorate_core::model::{Author, Language, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
+use quorate_core::model::{Language, Revision, StoreId, SuspensionHistory, TupleKey};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
-use serde::{Deserialize, Serialize};
 
+use super::applied_state::AppliedState;
+use super::command_context::CommandContext;
 use super::{
     ClusterSettings, FloorTable, PointTable, ShadowTable, SourceTable, cluster_settings, counters, enforcement_points,
     floors, history, idempotency, openfga, schema_versions, shadows, sources, stores, suspensions, tuples,
 };
 use crate::entry_record::record_of;
 use crate::openraft_types::{Entry, LogId, StoredMembership};
-use crate::{
-    Applied, Command, CommandBody, FeatureLevel, NodeIdentity, OpenfgaChange, Outcome, Refusal, SupportedLevels, codec,
-};
-
-/// The context of a command.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct CommandContext<'a> {
-    /// The index of its entry.
-    pub(super) at: Revision,
-    /// The cluster's time, which decides what has expired.
-    pub(super) now: TimestampMs,
-    /// The same, if the command's store keeps the times of writes.
-    pub(super) write_time: Option<TimestampMs>,
-    /// Who asked for it, from the feature level that keeps this.
-    pub(super) author: Option<&'a Author>,
-    /// Its operation id.
-    pub(super) op_id: u128,
-    /// The feature level before it.
-    pub(super) level: FeatureLevel,
-    /// The term of the leader that appended it.
-    pub(super) term: u64,
-    /// The relations that sources owned before it.
-    pub(super) sources: &'a SourceTable,
-}
+use crate::{Applied, Command, CommandBody, FeatureLevel, OpenfgaChange, Outcome, Refusal, SupportedLevels, codec};
 
 /// The only writer of the state.
 pub(crate) struct Applier<S> {
@@ -430,46 +408,4 @@ fn written(entry: &Entry) -> impl Iterator<Item = (StoreId, &TupleKey)> {
     let written =
         write.into_iter().flat_map(|write| write.updates.iter().map(|update| (write.store, &update.tuple.key)));
     written.chain(strict).chain(remove.into_iter().flat_map(|remove| remove.keys.iter().map(|key| (remove.store, key))))
-}
-
-// The replicated record beside the tuples: the position in the log, and the cluster's own data.
-
-/// The applied state, written in the same batch as the effects of the entries that it covers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AppliedState {
-    /// The last applied entry.
-    pub last: Option<LogId>,
-    /// The membership in force at that entry.
-    pub membership: StoredMembership,
-    /// `H(i) = blake3(H(i-1), entry, outcome)`. Nodes that agree up to an index have the same value there.
-    pub chain: [u8; 32],
-    /// The largest leader time seen in an entry. Never decreases.
-    pub cluster_time: TimestampMs,
-    /// The next node id to assign. Never decreases, so that no id is used twice.
-    pub next_node_id: u64,
-    /// The oldest remembered request: its revision, and the cluster's time then. Saves a search for it.
-    pub oldest_request: Option<(Revision, TimestampMs)>,
-    /// Former members. A node that comes back is told that it was removed.
-    pub retired: BTreeSet<u64>,
-}
-
-impl AppliedState {
-    /// The revision of the last applied entry.
-    pub(crate) fn revision(&self) -> Revision {
-        self.last.as_ref().map_or(Revision::ZERO, |id| Revision::new(id.index))
-    }
-}
-
-impl Default for AppliedState {
-    fn default() -> Self {
-        Self {
-            last: None,
-            membership: StoredMembership::default(),
-            chain: [0; 32],
-            cluster_time: TimestampMs(0),
-            next_node_id: NodeIdentity::FIRST_NODE_ID + 1,
-            oldest_request: None,
-            retired: BTreeSet::new(),
-        }
-    }
 }

@@ -10,7 +10,7 @@ use quorate_core::model::{EnforcementModes, PointName, Revision, StoreId, TypeEn
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use crate::{ChangePoints, Outcome, PointChange, Refusal, RegisterPoint, codec};
 
 /// The size of a record without what [`limits::POINT_BYTES`] bounds.

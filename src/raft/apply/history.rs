@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use quorate_core::model::{Author, Revision, StoreId, TimestampMs, TupleUpdate, WriteRecord};
 use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::tuples;
 use crate::{CommandBody, FeatureLevel, Outcome, Refusal, UndoTuples, codec};
 

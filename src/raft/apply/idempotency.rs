@@ -7,7 +7,8 @@
 use quorate_core::model::{Revision, StoreId, TimestampMs, limits};
 use quorate_storage::store::{RequestRecord, StateBatch, StoreError};
 
-use super::applier::{AppliedState, CommandContext};
+use super::applied_state::AppliedState;
+use super::command_context::CommandContext;
 use crate::{Applied, KeyedRequest, Outcome, Refusal, codec};
 
 /// Remembers `request` if `outcome` says that it took effect.

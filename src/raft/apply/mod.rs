@@ -3,8 +3,10 @@
 //! Uses no clock, no randomness, no configuration and no map in hash order; compiles no schema and evaluates nothing.
 //! The same log gives the same bytes on every node, whatever the store and however the entries were batched.
 
+mod applied_state;
 mod applier;
 mod cluster_settings;
+mod command_context;
 mod counters;
 mod enforcement_points;
 mod floors;
@@ -22,7 +24,7 @@ mod suspensions;
 mod tests;
 mod tuples;
 
-pub(super) use applier::AppliedState;
+pub(super) use applied_state::AppliedState;
 pub(super) use applier::{Applier, Apply, ApplyError};
 pub use cluster_settings::ClusterSettings;
 pub use enforcement_points::{PointRecord, PointTable};

@@ -3,7 +3,7 @@
 use quorate_core::model::{ModelUlid, Qualifiers, StoreId, TimestampMs, Tuple, TupleUpdate, UpdateKind};
 use quorate_storage::store::{StateBatch, StateStore, StoreError, metadata_of};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::{preconditions, stores};
 use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
 

@@ -12,7 +12,7 @@ use quorate_core::model::{
 };
 use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreError};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::prescan::{DeletionMatches, PrescanDelta, written};
 use crate::{DeleteStep, DeleteTuples, FeatureLevel, Refusal, WriteSchema};
 

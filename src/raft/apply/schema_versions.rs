@@ -9,7 +9,7 @@ use quorate_core::model::{
 };
 use quorate_storage::store::{StateBatch, StateStore, StoreError, StoredSchema};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::preconditions::{self, OrphanGuards};
 use crate::{ChangeReleases, Outcome, Refusal, ReleaseChange, StartRollout};
 

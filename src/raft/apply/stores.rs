@@ -10,7 +10,7 @@ use quorate_core::model::{StoreId, StoreName, StoreRecord, StoreRef, SuspensionH
 use quorate_storage::store::{ChangeRecord, MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::enforcement_points::{self, PointTable};
 use super::floors::{self, FloorTable};
 use super::shadows::{self, ShadowTable};

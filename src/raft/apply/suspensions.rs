@@ -17,7 +17,7 @@ use quorate_core::model::{
 };
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use crate::{ChangeSuspensions, Outcome, Refusal, SuspensionChange, codec};
 
 const KEY_VALUE_STORE: StoreId = StoreId::DEFAULT;

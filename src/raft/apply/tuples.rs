@@ -10,7 +10,7 @@ use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleFilter, TupleKey, Tup
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreError, TupleReader};
 
-use super::applier::CommandContext;
+use super::command_context::CommandContext;
 use super::preconditions;
 use super::preconditions::{DeletionBatch, OrphanGuards};
 use super::prescan::{DeletionMatches, PrescanDelta};

@@ -1,5 +1,5 @@
-//! Changes to the schema versions that a store has beside the active one: which are kept, which clients may name, and
-//! which clients get which.
+//! Changes to the schema versions that a store has beside the active one: which are kept, which clients may name, and which
+//! clients get which. A shadow, which only evaluates beside the active schema, starts and ends by a command here, too.
 
 use quorate_core::model::{
     Language, Revision, RolloutBy, RolloutShare, SchemaVersionId, StoreId, TimestampMs, TupleFilter, TupleKey,

@@ -1,5 +1,5 @@
-//! Checks whether this node could lead: how long the other voters take to answer, and how long a leader may wait for
-//! that.
+//! Checks whether this node could lead: how long the other voters take to answer, and how long a leader may wait for that. Of
+//! the nodes that could lead, chooses the one that stands for election first.
 //!
 //! openraft reads its timeouts at the start and keeps them (`timeouts`). If a majority answers later than they allow,
 //! a leader hears its followers but cannot count them: it commits nothing and confirms nothing. So each node measures
@@ -213,7 +213,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::election::timeouts;
-    use crate::replica::NodeIdentity;
+    use crate::replica_options::NodeIdentity;
     use crate::testing::quick_replica;
 
     fn limit_with(shortest: u64, longest: u64) -> Duration {

@@ -2,5 +2,6 @@
 //! gone.
 
 pub(crate) mod eligibility;
+pub(crate) mod heartbeats;
 pub(crate) mod leader_exit;
 pub(crate) mod timeouts;

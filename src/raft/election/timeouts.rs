@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-use crate::leader::LeaderWatch;
-use crate::replica::{ReplicaError, ReplicaOptions};
-use crate::state_machine::Raft;
+use crate::replica_error::ReplicaError;
+use crate::replica_options::ReplicaOptions;
 
 /// Returns openraft's shortest and longest election timeout, in milliseconds, for a node that stands for election after
 /// a silence of `shortest` to `longest`. Openraft waits twice: first for its longest timeout, during which all nodes
@@ -63,27 +62,6 @@ pub(crate) fn raft_config(options: &ReplicaOptions, abroad: bool) -> Result<Conf
         ..Config::default()
     };
     config.validate().map_err(|error| ReplicaError::Settings(error.to_string()))
-}
-
-// The leader's heartbeats.
-//
-// openraft could send them by itself, but waits for an answer only until the next one: at the pace that lets nearby
-// members notice quickly that their leader is gone, no node could lead distant ones. So they are sent from here, at
-// that pace, and openraft has a separate limit for answers ([`answer_limit`]). It sends one at a time to each member, and
-// combines those that become due meanwhile into one when the answer arrives.
-
-/// Sends a heartbeat every `interval` while this node leads others, for as long as the replica lives.
-pub(crate) async fn send_heartbeats(raft: Raft, mut leader: LeaderWatch, interval: Duration) {
-    loop {
-        if leader.leads_others() {
-            if raft.trigger().heartbeat().await.is_err() {
-                return;
-            }
-            tokio::time::sleep(interval).await;
-        } else if !leader.changed().await {
-            return;
-        }
-    }
 }
 
 #[cfg(test)]

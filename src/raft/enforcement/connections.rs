@@ -12,7 +12,7 @@ use quorate_runtime::telemetry::METRICS;
 use tokio::sync::watch;
 
 use super::EnforcementPoints;
-use super::leases::{Confirmations, Renewal, RenewalResult};
+use super::messages::{Confirmations, Renewal, RenewalResult};
 
 /// Time limit for points to confirm an index, before the leader is informed of those that did.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(100);

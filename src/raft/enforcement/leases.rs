@@ -15,9 +15,11 @@ use quorate_core::model::{Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
-use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
 
+use super::messages::{
+    Confirmations, LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates, Renewal, RenewalResult,
+    RenewalResults,
+};
 use super::{ChangePoints, EnforcementPoints, PointChange};
 use crate::apply::PointTable;
 use crate::network::{MessageKind, Rejection, Rpc};
@@ -63,15 +65,11 @@ impl EnforcementPoints {
     pub(crate) async fn answer(self: &Arc<Self>, from: u64, asked: PointRequest) -> Vec<u8> {
         match asked {
             PointRequest::Renew(renewals) => codec::encode(&self.grant(from, &renewals).await),
-            PointRequest::Await { store, at, max_silence } => {
-                codec::encode(&self.missing_after(store, at, max_silence).await)
-            }
+            PointRequest::Await { store, at, timeout } => codec::encode(&self.missing_after(store, at, timeout).await),
             PointRequest::Confirm(awaited) => codec::encode(&self.here.ask(&awaited).await),
             PointRequest::Survey(store) => codec::encode(&self.known(store)),
             PointRequest::End { store, instance } => codec::encode(&self.end(store, instance).await),
-            PointRequest::Applied { at, max_silence } => {
-                codec::encode(&self.has_applied(at, monotonic() + max_silence).await)
-            }
+            PointRequest::Applied { at, timeout } => codec::encode(&self.has_applied(at, monotonic() + timeout).await),
         }
     }
 
@@ -123,8 +121,8 @@ impl EnforcementPoints {
 
     /// The points that may still allow something without the write at `at`. Returns an empty list as soon as there are
     /// none, and at the latest after `max_silence`.
-    async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, max_silence: Duration) -> MissingPoints {
-        let until = monotonic() + max_silence;
+    async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, timeout: Duration) -> MissingPoints {
+        let until = monotonic() + timeout;
         if !self.has_applied(at, until).await {
             return Err(Rejection::NotConfirmed("the leader has not applied the write yet".into()));
         }
@@ -339,154 +337,5 @@ pub(super) async fn fence_silent_points(points: Weak<EnforcementPoints>) {
                 break;
             }
         }
-    }
-}
-
-// Messages between nodes about enforcement points. Variants are appended.
-
-/// A request from one node to another.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum PointRequest {
-    /// To the leader: grant leases for these points. The answer is [`RenewalResults`].
-    Renew(Vec<Renewal>),
-    /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `max_silence`,
-    /// is [`MissingPoints`].
-    Await {
-        /// The store of the points.
-        store: StoreId,
-        /// The entry of the write.
-        at: Revision,
-        /// The time limit for the answer.
-        max_silence: Duration,
-    },
-    /// To any node: report what its points confirm. It informs them of the revisions that writes wait for, and gives
-    /// them a moment to confirm. The answer is [`Confirmations`].
-    Confirm(Vec<(StoreId, Revision)>),
-    /// To the leader: report what it knows of the points of a store. The answer is [`PointStates`].
-    Survey(StoreId),
-    /// To the leader: stop renewing the lease of a point, and fence the point once the lease has ended. The answer is
-    /// [`LeaseRemainder`].
-    End {
-        /// The store of the point.
-        store: StoreId,
-        /// The instance number of the point.
-        instance: u64,
-    },
-    /// To any node, from [`FeatureLevel::SUSPENSIONS`](crate::FeatureLevel::SUSPENSIONS) on: wait until it has
-    /// applied an entry. The answer says whether it has.
-    Applied {
-        /// The entry.
-        at: Revision,
-        /// The time limit for the answer.
-        max_silence: Duration,
-    },
-}
-
-/// A point's request for a lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Renewal {
-    /// The instance number of the point.
-    pub(crate) instance: u64,
-    /// The entry that registered it, as far as the point knows.
-    pub(crate) registered_at: Revision,
-    /// The point no longer answers from any state before this index.
-    pub(crate) confirmed: u64,
-}
-
-/// The result of a renewal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RenewalResult {
-    /// The lease is granted, and counts from when the renewal was sent.
-    Granted,
-    /// The point is no longer registered.
-    GivenUp,
-    /// The lease could not be granted now; a later renewal may succeed.
-    NotNow,
-}
-
-/// One result for each renewal.
-pub(crate) type RenewalResults = Result<Vec<RenewalResult>, Rejection>;
-/// The points that may still allow something without the write.
-pub(crate) type MissingPoints = Result<Vec<u64>, Rejection>;
-/// The remaining time of the lease; zero once the point was fenced.
-pub(crate) type LeaseRemainder = Result<Duration, Rejection>;
-/// What the leader knows of each point.
-pub(crate) type PointStates = Result<Vec<(u64, PointState)>, Rejection>;
-
-/// What the points of one node confirm.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Confirmations {
-    /// Each point with its confirmed index: it no longer answers from any earlier state.
-    pub(crate) points: Vec<(u64, u64)>,
-    /// Whether no further confirmations are expected.
-    pub(crate) complete: bool,
-}
-
-/// What the leader knows of a point.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct PointState {
-    /// The last index that it confirmed.
-    pub confirmed: u64,
-    /// The remaining time of its lease.
-    pub lease_left: Duration,
-    /// The node that it is connected to; 0 if unknown.
-    pub node: u64,
-}
-
-// Forwards lease renewals of the points connected to this node to the leader. Renewals that arrive at about the same
-// time are sent together, so that one read index is enough for all of them.
-
-/// How long a renewal waits for others.
-const RENEWAL_BATCH_DELAY: Duration = Duration::from_millis(50);
-/// Time limit for the leader to grant them. Points ask again each second.
-const GRANT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a leader is asked again that granted nothing, or the one after it.
-const RENEWAL_RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The number of renewals that may wait: there are no more points.
-pub(super) const MAX_WAITING: usize = quorate_core::model::limits::POINTS;
-
-/// A renewal, and the channel for its answer.
-pub(super) type PendingRenewal = (Renewal, oneshot::Sender<RenewalResult>);
-
-impl EnforcementPoints {
-    pub(super) async fn renew(&self, renewal: Renewal) -> RenewalResult {
-        let (answer, answered) = oneshot::channel();
-        if self.renewals.try_send((renewal, answer)).is_err() {
-            return RenewalResult::NotNow;
-        }
-        answered.await.unwrap_or(RenewalResult::NotNow)
-    }
-
-    async fn ask_for_leases(self: &Arc<Self>, together: Vec<PendingRenewal>) {
-        let renewals: Vec<Renewal> = together.iter().map(|(renewal, _)| *renewal).collect();
-        let asked = PointRequest::Renew(renewals);
-        let deadline = monotonic() + GRANT_TIMEOUT;
-        // The next leader is asked at once: the leases of before may be about to end.
-        let leases = loop {
-            match self.ask_leader::<RenewalResults>(&asked, deadline).await {
-                Some(Ok(leases)) => break leases,
-                Some(Err(_)) | None if monotonic() + RENEWAL_RETRY_PAUSE >= deadline => break Vec::new(),
-                Some(Err(_)) | None => tokio::time::sleep(RENEWAL_RETRY_PAUSE).await,
-            }
-        };
-        let mut leases = leases.into_iter();
-        for (_, answer) in together {
-            // A point that has disconnected no longer waits.
-            let _ = answer.send(leases.next().unwrap_or(RenewalResult::NotNow));
-        }
-    }
-}
-
-/// Collects the renewals of a moment, asks the leader, and repeats, until the node stops.
-pub(super) async fn forward_renewals(points: Weak<EnforcementPoints>, mut waiting: mpsc::Receiver<PendingRenewal>) {
-    while let Some(first) = waiting.recv().await {
-        tokio::time::sleep(RENEWAL_BATCH_DELAY).await;
-        let mut together = vec![first];
-        while let Ok(next) = waiting.try_recv() {
-            together.push(next);
-        }
-        let Some(points) = points.upgrade() else { return };
-        // A slow answer from the leader does not delay later renewals.
-        tokio::spawn(async move { points.ask_for_leases(together).await });
     }
 }

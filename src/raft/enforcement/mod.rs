@@ -7,8 +7,10 @@
 
 mod connections;
 mod leases;
+pub(crate) mod messages;
 mod nodes;
 mod registration;
+mod renewals;
 mod wait;
 
 use std::sync::Arc;
@@ -17,8 +19,8 @@ use std::time::{Duration, Instant};
 use connections::LocalPoints;
 pub use connections::{AwaitedRevisions, PointConnection, SharedDeliveryState};
 use leases::LeaderLeases;
-pub(super) use leases::PointRequest;
-pub use leases::{PointState, RenewalResult};
+pub(super) use messages::PointRequest;
+pub use messages::{PointState, RenewalResult};
 pub(super) use nodes::ask_if_applied;
 use parking_lot::Mutex;
 use quorate_core::model::Revision;
@@ -49,7 +51,7 @@ pub struct EnforcementPoints {
     confirmed: watch::Sender<u64>,
     /// Notified whenever another write starts to wait for points at this node as the leader.
     begun_waiting: watch::Sender<u64>,
-    renewals: mpsc::Sender<leases::PendingRenewal>,
+    renewals: mpsc::Sender<renewals::PendingRenewal>,
 }
 
 /// The dependencies of [`EnforcementPoints`].
@@ -66,7 +68,7 @@ impl EnforcementPoints {
     /// Starts the service for points, which runs until the last handle is dropped.
     pub(super) fn start(foundation: PointDependencies) -> Arc<Self> {
         let PointDependencies { raft, peers, leader, proposer, applied, table } = foundation;
-        let (renewals, waiting) = mpsc::channel(leases::MAX_WAITING);
+        let (renewals, waiting) = mpsc::channel(renewals::MAX_WAITING);
         let points = Arc::new(Self {
             raft,
             peers,
@@ -81,7 +83,7 @@ impl EnforcementPoints {
             begun_waiting: watch::Sender::new(0),
             renewals,
         });
-        tokio::spawn(leases::forward_renewals(Arc::downgrade(&points), waiting));
+        tokio::spawn(renewals::forward_renewals(Arc::downgrade(&points), waiting));
         tokio::spawn(leases::fence_silent_points(Arc::downgrade(&points)));
         points
     }

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use quorate_core::model::{Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 
-use super::leases::PointRequest;
+use super::messages::PointRequest;
 use super::{Enforcement, EnforcementPoints};
 use crate::codec;
 use crate::leader::LeaderWatch;

@@ -8,7 +8,7 @@ use quorate_core::model::{Error, ErrorCode, PointName, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use serde::de::DeserializeOwned;
 
-use super::leases::{LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates};
+use super::messages::{LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates};
 use super::{ChangePoints, EnforcementPoints, PointChange};
 use crate::network::{MessageKind, Rpc};
 use crate::{Propose as _, codec};

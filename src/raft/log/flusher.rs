@@ -16,7 +16,7 @@ use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, seconds};
 use rocksdb::DB;
 
-use super::storage::Completion;
+use super::device::Completion;
 use super::sync_position::{SyncFile, SyncPosition};
 
 /// Counters of the log since it was opened.

@@ -3,11 +3,14 @@
 //! Reads downward: `storage` (openraft's trait, a cache of the last entries, and the interface below) → `rocks` →
 //! `flusher` (one fsync for many writers) → `sync_position` (the end of the synced log) → `keys`.
 
+mod device;
+mod entry_cache;
 mod flusher;
 mod keys;
 mod rocks;
 mod storage;
 mod sync_position;
 
+pub use device::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
 pub use flusher::LogCounters;
-pub use storage::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace, LogStore};
+pub use storage::LogStore;

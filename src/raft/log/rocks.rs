@@ -13,9 +13,9 @@ use rocksdb::{
     ReadOptions, WriteBatch,
 };
 
+use super::device::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
 use super::flusher::{Flusher, LogCounters};
 use super::keys;
-use super::storage::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
 use super::sync_position::{SyncFile, SyncPosition};
 
 /// A log database and the thread that syncs it.

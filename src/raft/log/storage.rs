@@ -1,4 +1,4 @@
-//! openraft's log storage over the log database.
+//! openraft's log storage over a device: opening, appending, truncating, purging and reading.
 //!
 //! Invariants (`L` is the log on disk):
 //! - `append` makes entries readable on return, and its callback runs only after an fsync that covers them.
@@ -9,7 +9,6 @@
 //! - `L` has no holes: a truncation is one range, a purge writes its mark and its range in one batch, and entries that
 //!   do not follow the last one are refused.
 
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
@@ -32,7 +31,9 @@ use super::keys::Record;
 use super::rocks::RocksDevice;
 use crate::blocking;
 use crate::codec;
-use crate::codec::CodecError;
+
+use super::device::{LogChange, LogDevice, LogError, LogSpace};
+use super::entry_cache::EntryCache;
 use crate::entry_record::record_of;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
 
@@ -186,130 +187,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 pub(super) fn remove(from: &[u8], end: &[u8]) -> LogChange {
     LogChange::RemoveEntries { from: from.to_vec(), end: end.to_vec() }
-}
-
-// The storage under the log: keys and values in key order, written in memory first and durable after a sync.
-//
-// The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
-// unsynced data in a crash.
-
-/// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
-pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
-
-/// Receives the key and the value of an entry.
-pub type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
-
-/// The keyspaces of a log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogSpace {
-    /// The entries, by index.
-    Entries,
-    /// The single records.
-    Records,
-}
-
-/// One change to a device.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LogChange {
-    /// Writes a value.
-    Put {
-        /// The keyspace.
-        space: LogSpace,
-        /// The key.
-        key: Vec<u8>,
-        /// The value.
-        value: Vec<u8>,
-    },
-    /// Removes the entries with keys in `from..end`.
-    RemoveEntries {
-        /// The first key.
-        from: Vec<u8>,
-        /// The key after the last one.
-        end: Vec<u8>,
-    },
-}
-
-/// Keys and values in key order.
-///
-/// Invariant: a crash leaves a prefix of the writes in the order in which they were made, each whole or not at all, and
-/// at least those that the last completed sync covered.
-pub trait LogDevice: Send + Sync + 'static {
-    /// Makes all changes at once. They can be read on return, but a crash may undo them until a sync has completed.
-    fn write(&self, changes: Vec<LogChange>) -> io::Result<()>;
-
-    /// Calls `done` after a sync that covers everything written so far. Callbacks run in the order of the calls.
-    fn sync(&self, done: Completion);
-
-    /// The value of a key.
-    fn get(&self, space: LogSpace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
-
-    /// Frees the space of the entries below `end`, which were all removed and are no longer needed, when there is time.
-    /// Readable data does not change.
-    fn trim(&self, end: &[u8]) {
-        let _ = end;
-    }
-
-    /// Visits the entries with keys in `from..end` in order, until `visit` breaks.
-    fn scan(&self, from: &[u8], end: &[u8], visit: EntryVisitor<'_>) -> io::Result<()>;
-
-    /// The index after the last entry that a sync is known to have covered before this device was opened, if known. An
-    /// entry missing below it was lost; from there on, a crash may have removed entries legitimately.
-    fn synced_end(&self) -> Option<u64> {
-        None
-    }
-
-    /// The value of the last entry with a key in `from..end`.
-    fn last(&self, from: &[u8], end: &[u8]) -> io::Result<Option<Vec<u8>>>;
-}
-
-// Opens a log; defines its handle and its identity record.
-
-/// Why the log could not be opened or read.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    /// RocksDB failed.
-    #[error("{}", engine_problem(.0))]
-    Engine(#[from] rocksdb::Error),
-    /// The device failed.
-    #[error("log database: {0}")]
-    Device(#[from] io::Error),
-    /// A record does not decode.
-    #[error("the log is damaged: {what}: {source}")]
-    Record {
-        /// The name of the record.
-        what: &'static str,
-        /// The error.
-        source: CodecError,
-    },
-    /// The end of the log is missing.
-    #[error(
-        "the log is damaged: it ends at write {found}, but the disk had reported everything up to {synced} as written. This \
-         node cannot continue; move its data folder away, and join as a new node with an empty one"
-    )]
-    Lost {
-        /// The engine's number of the last write found.
-        found: u64,
-        /// The engine's number of the last synced write.
-        synced: u64,
-    },
-    /// Entries are missing in the middle.
-    #[error(
-        "the log is damaged: it has a hole before entry {index}, so the disk lost data that it had reported as written. This \
-         node cannot continue; move its data folder away, and join as a new node with an empty one"
-    )]
-    Hole {
-        /// The first entry after the gap.
-        index: u64,
-    },
-    /// The flush thread did not start.
-    #[error("log flush thread: {0}")]
-    Thread(io::Error),
-}
-
-/// What an error of the engine means for the log.
-fn engine_problem(error: &rocksdb::Error) -> String {
-    let is_damage = error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file");
-    if is_damage { format!("the log is damaged: {error}") } else { format!("log database: {error}") }
 }
 
 /// The log of one node. Cloning gives another handle to the same log.
@@ -507,85 +384,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-// The last entries of the log, in memory: each follower's replication and apply read them again right after they were
-// appended.
-
-/// The maximum number of kept entries.
-const MAX_ENTRIES: usize = 4096;
-/// The maximum size of their records, in bytes.
-const MAX_BYTES: usize = 4 << 20;
-
-/// The last entries of a log, without a gap up to its end; empty at first.
-#[derive(Default)]
-pub(super) struct EntryCache {
-    entries: VecDeque<(Entry, usize)>,
-    bytes: usize,
-}
-
-impl EntryCache {
-    /// Adds an appended `entry`, whose record has this many bytes.
-    pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
-        if self.entries.back().is_some_and(|(last, _)| last.log_id.index + 1 != entry.log_id.index) {
-            self.clear();
-        }
-        self.entries.push_back((entry, bytes));
-        self.bytes += bytes;
-        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
-            self.drop_first();
-        }
-    }
-
-    /// Removes the entries from `first` on, which were truncated.
-    pub(super) fn truncate(&mut self, first: u64) {
-        while self.entries.back().is_some_and(|(last, _)| last.log_id.index >= first) {
-            let (_, bytes) = self.entries.pop_back().expect("there is a last one");
-            self.bytes -= bytes;
-        }
-    }
-
-    /// Removes the entries up to `last`, which were purged.
-    pub(super) fn purge(&mut self, last: u64) {
-        while self.entries.front().is_some_and(|(first, _)| first.log_id.index <= last) {
-            self.drop_first();
-        }
-    }
-
-    /// The entries of `from..end`, up to `bytes` but at least one; `None` if some may be on disk only.
-    pub(super) fn read(&self, from: u64, end: u64, bytes: usize) -> Option<Vec<Entry>> {
-        let first = self.entries.front()?.0.log_id.index;
-        let at = usize::try_from(from.checked_sub(first)?).ok()?;
-        let wanted = usize::try_from(end.saturating_sub(from)).unwrap_or(usize::MAX);
-        let mut size = 0;
-        let mut read = Vec::new();
-        for (entry, length) in self.entries.iter().skip(at).take(wanted) {
-            size += length;
-            if size > bytes && !read.is_empty() {
-                break;
-            }
-            read.push(entry.clone());
-        }
-        Some(read)
-    }
-
-    fn drop_first(&mut self) {
-        if let Some((_, bytes)) = self.entries.pop_front() {
-            self.bytes -= bytes;
-        }
-    }
-
-    fn clear(&mut self) {
-        *self = Self::default();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
-    use openraft::impls::leader_id_std::LeaderId;
-    use openraft::vote::RaftLeaderId;
-
+    use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use super::*;
     use crate::openraft_types::LogId;
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_std::LeaderId;
 
     fn entry(index: u64) -> Entry {
         let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };

@@ -18,7 +18,8 @@ use crate::network::{
     AdmitReply, AdmitRequest, Announcement, CallError, MessageKind, PeerIdentity, Peers, PromoteRequest, Rejection,
     Rpc, Transport,
 };
-use crate::replica::{NodeIdentity, Replica};
+use crate::replica::Replica;
+use crate::replica_options::NodeIdentity;
 use crate::{NodeAddress, SnapshotProgress, SupportedLevels, codec};
 
 /// Time limit for one request to a member. Catching up may take longer; the request is then repeated.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_core::model::Locality;
 use quorate_runtime::{log_debug, log_info};
 
+use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
-use crate::propose::Attempt;
 use crate::replica::Replica;
 use crate::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome};
 

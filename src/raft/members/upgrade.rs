@@ -11,8 +11,8 @@ use quorate_runtime::log_info;
 use super::change::{MemberChangeError, MemberChangeResult};
 use super::reconfiguration::{APPLY_LIMIT, COMMIT_LIMIT, unchanged};
 use super::safety_rules;
+use crate::attempt::Attempt;
 use crate::network::Rejection;
-use crate::propose::Attempt;
 use crate::replica::Replica;
 use crate::{CommandBody, FeatureLevel, ProposeError, RaiseLevel, RaiseRefusal};
 

@@ -5,13 +5,12 @@
 
 use std::collections::HashMap;
 
-use quorate_core::model::{Locality, PlaceName};
-use quorate_wire::quorate::peer::{Announcement as Message, Envelope};
+use quorate_wire::quorate::peer::Envelope;
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::{FeatureLevel, NodeAddress, SupportedLevels};
+use crate::NodeAddress;
 
 /// Which message a payload holds. Numbers are append-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -180,49 +179,6 @@ pub(crate) enum Rejection {
     NotConfirmed(String),
 }
 
-// The announcement that a node sends with every message and every reply: its supported feature levels, and its
-// locality.
-
-/// What a node announces about itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Announcement {
-    /// The feature levels that its program supports.
-    pub levels: SupportedLevels,
-    /// Its locality, as its operator set it.
-    pub locality: Locality,
-}
-
-impl Announcement {
-    /// The announcement of a node that sends none, because its version does not know levels.
-    #[must_use]
-    pub fn none() -> Self {
-        Self { levels: SupportedLevels::UNANNOUNCED, locality: Locality::default() }
-    }
-
-    pub(super) fn to_message(&self) -> Message {
-        let text = |name: &Option<PlaceName>| name.as_ref().map_or_else(String::new, ToString::to_string);
-        Message {
-            lowest_level: self.levels.lowest.number(),
-            highest_level: self.levels.highest.number(),
-            region: text(&self.locality.region),
-            zone: text(&self.locality.zone),
-            clock_ms: 0,
-        }
-    }
-
-    /// Reads another node's announcement. An invalid name counts as absent.
-    pub(super) fn from_message(message: Option<&Message>) -> Self {
-        let Some(message) = message else { return Self::none() };
-        let lowest = FeatureLevel::new(message.lowest_level);
-        let highest = FeatureLevel::new(message.highest_level);
-        let name = |text: &str| PlaceName::new(text).ok();
-        Self {
-            levels: SupportedLevels { lowest, highest },
-            locality: Locality { region: name(&message.region), zone: name(&message.zone) },
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -273,26 +229,5 @@ mod tests {
         ] {
             assert_eq!(NodeRemoval::of_status(&other), None, "{other:?}");
         }
-    }
-
-    #[test]
-    fn an_announcement_arrives_as_it_was_made() {
-        let place = |name| Some(PlaceName::new(name).unwrap());
-        for (region, zone) in [(None, None), (place("north"), place("n-1")), (None, place("n-1"))] {
-            let levels = SupportedLevels { lowest: FeatureLevel::new(2), highest: FeatureLevel::new(7) };
-            let made = Announcement { levels, locality: Locality { region, zone } };
-            assert_eq!(Announcement::from_message(Some(&made.to_message())), made);
-        }
-    }
-
-    #[test]
-    fn nothing_and_nonsense_promise_the_least() {
-        assert_eq!(Announcement::from_message(None), Announcement::none());
-        assert!(SupportedLevels::UNANNOUNCED.include(FeatureLevel::FIRST));
-        assert!(!SupportedLevels::UNANNOUNCED.include(FeatureLevel::LOCALITIES));
-        let odd = Message { region: "no such place".into(), zone: "x".repeat(5000), ..Message::default() };
-        let taken = Announcement::from_message(Some(&odd));
-        assert!(taken.locality.is_empty());
-        assert!(!taken.levels.include(FeatureLevel::FIRST), "it supports no level at all");
     }
 }

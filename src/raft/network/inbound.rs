@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::{Instrument as _, Span};
 
-use super::envelope::{AdmitReply, AdmitRequest, Announcement, MessageKind, NodeRemoval, PromoteRequest, Rejection};
+use super::announcement::Announcement;
+use super::envelope::{AdmitReply, AdmitRequest, MessageKind, NodeRemoval, PromoteRequest, Rejection};
 use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;

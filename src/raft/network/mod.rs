@@ -2,18 +2,20 @@
 //! `transport` (the interface) → `connections` (gRPC), with a `message_stream` for frequent messages → `peers` (calls) →
 //! `outbound` (openraft's network) and `inbound` (the service that answers).
 
+mod acknowledgements;
+mod announcement;
 mod connections;
 mod envelope;
 mod inbound;
 mod message_stream;
 mod outbound;
 mod peers;
-mod snapshot_delegation;
+pub(crate) mod snapshot_delegation;
 mod snapshot_sender;
 mod transport;
 
+pub use announcement::Announcement;
 pub use connections::Connections;
-pub use envelope::Announcement;
 pub use envelope::NodeRemoval;
 pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PeerIdentity, PromoteRequest, Rejection};
 pub use inbound::PeerServer;

@@ -1,4 +1,4 @@
-//! openraft's network over the connections to the other nodes.
+//! openraft's network over the connections to the other nodes. Limits how much of the log goes to a node in one message.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -14,10 +14,11 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::{log_error, log_warn};
+use quorate_runtime::log_warn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::acknowledgements::Acknowledgements;
 use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::snapshot_delegation::{Delegation, delegate};
@@ -25,7 +26,7 @@ use super::snapshot_sender::send_snapshot;
 use super::transport::{CallError, Rpc};
 use crate::entry_record::record_of;
 use crate::log_retention::SnapshotTransfers;
-use crate::openraft_types::{Entry, LogId, Snapshot, TypeConfig, Vote};
+use crate::openraft_types::{Entry, Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
 use crate::{NodeAddress, codec};
 
@@ -252,67 +253,6 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     }
 }
 
-// Tracks what other nodes acknowledged to this leader, to detect a node that has lost acknowledged entries.
-//
-// A voter that lost acknowledged entries — its folder was restored to an earlier state — broke the promise that
-// commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader and stops it. The loss of
-// one node must not stop the leader: the node is sent nothing more while this leader leads, and the log says why.
-
-/// The highest log id that each node acknowledged to the leader of one vote.
-#[derive(Debug, Default)]
-pub(super) struct Acknowledgements {
-    by_node: Mutex<HashMap<u64, LastAcknowledgement>>,
-}
-
-#[derive(Debug)]
-struct LastAcknowledgement {
-    /// Acknowledgements to an earlier leader do not bind: a new leader may correctly truncate a log.
-    vote: Vote,
-    log_id: LogId,
-    told: bool,
-}
-
-/// The error for a node that no longer has acknowledged entries.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "node {node_id} acknowledged the log up to {acknowledged} but no longer has index {missing}: its data folder was \
-     reset to an earlier state. It receives no more entries; remove it from the cluster, and join a new node in its \
-     place"
-)]
-pub(super) struct LogLost {
-    node_id: u64,
-    acknowledged: u64,
-    missing: u64,
-}
-
-impl Acknowledgements {
-    /// Records that `node_id` has the log up to `log_id`, durably, and said so to the leader of `vote`.
-    pub(super) fn note(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) {
-        let Some(log_id) = log_id else { return };
-        let mut by_node = self.by_node.lock();
-        match by_node.get_mut(&node_id) {
-            Some(mark) if mark.vote == vote => mark.log_id = mark.log_id.max(log_id),
-            _ => drop(by_node.insert(node_id, LastAcknowledgement { vote, log_id, told: false })),
-        }
-    }
-
-    /// Handles the report of `node_id` that it does not have `log_id`. An error if it had acknowledged that entry;
-    /// logged only once.
-    pub(super) fn conflict(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) -> Result<(), LogLost> {
-        let Some(missing) = log_id else { return Ok(()) };
-        let mut by_node = self.by_node.lock();
-        let Some(mark) = by_node.get_mut(&node_id) else { return Ok(()) };
-        if mark.vote != vote || missing.index > mark.log_id.index {
-            return Ok(());
-        }
-        let lost = LogLost { node_id, acknowledged: mark.log_id.index, missing: missing.index };
-        if !std::mem::replace(&mut mark.told, true) {
-            log_error!(target_node = node_id, "{lost}");
-        }
-        Err(lost)
-    }
-}
-
 // Limits how much of the log is sent to each node in one message.
 //
 // Over a narrow or lossy link, large messages never arrive, and they delay heartbeats. So the size of a message adapts
@@ -396,54 +336,6 @@ pub(super) fn entries_within(entries: &[Entry], limit: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use openraft::vote::RaftLeaderId as _;
-
-    use super::*;
-
-    const NODE: u64 = 7;
-
-    fn vote(term: u64) -> Vote {
-        Vote::new(term, 1)
-    }
-
-    fn log_id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(openraft::impls::leader_id_std::LeaderId::new(term, 1).to_committed(), index))
-    }
-
-    #[test]
-    fn what_was_never_acknowledged_may_be_missing() {
-        let acknowledged = Acknowledgements::default();
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 5)), Ok(()));
-        acknowledged.note(NODE, vote(1), log_id(1, 4));
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 5)), Ok(()));
-        assert_eq!(acknowledged.conflict(NODE + 1, vote(1), log_id(1, 4)), Ok(()), "another node");
-        assert_eq!(acknowledged.conflict(NODE, vote(1), None), Ok(()), "nothing is asked of it");
-    }
-
-    #[test]
-    fn what_was_acknowledged_may_not() {
-        let acknowledged = Acknowledgements::default();
-        acknowledged.note(NODE, vote(1), log_id(1, 9));
-        acknowledged.note(NODE, vote(1), log_id(1, 3));
-        acknowledged.note(NODE, vote(1), None);
-        let lost = acknowledged.conflict(NODE, vote(1), log_id(1, 9)).unwrap_err();
-        assert_eq!((lost.acknowledged, lost.missing), (9, 9), "an answer that comes late takes nothing back");
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 1)).unwrap_err().missing, 1);
-    }
-
-    #[test]
-    fn what_another_leader_was_told_does_not_bind() {
-        let acknowledged = Acknowledgements::default();
-        acknowledged.note(NODE, vote(1), log_id(1, 9));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(1, 9)), Ok(()));
-        acknowledged.note(NODE, vote(2), log_id(2, 5));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(1, 9)), Ok(()));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(2, 5)).unwrap_err().missing, 5);
-    }
-}
-
-#[cfg(test)]
-mod batches_tests {
     use openraft::EntryPayload;
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId;

@@ -1,4 +1,5 @@
-//! Calls to the other nodes, with their time limits and the logging of failures.
+//! Calls to the other nodes, with their time limits and the logging of failures. The answers measure the round trip to each
+//! member, and its wall clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{Instrument as _, Span};
 
-use super::envelope::{Announcement, MessageKind, PeerIdentity};
+use super::announcement::Announcement;
+use super::envelope::{MessageKind, PeerIdentity};
 use super::transport::{CallError, Rpc, Transport};
-use crate::cluster_clock::PeerClocks;
 use crate::codec::RECORD_BYTES;
+use crate::peer_clocks::PeerClocks;
 
 /// Largest message between nodes: a record and its envelope.
 pub(super) const PEER_MESSAGE_BYTES: usize = RECORD_BYTES + (1 << 20);
@@ -82,7 +84,7 @@ impl Peers {
 
     /// The announcement as it is sent, with the time.
     pub(super) fn announced(&self) -> Announced {
-        Announced { clock_ms: self.clocks.said(), ..self.announcement.to_message() }
+        Announced { clock_ms: self.clocks.reported_time(), ..self.announcement.to_message() }
     }
 
     /// The wall clocks of the members.
@@ -221,7 +223,7 @@ impl Peers {
         let asked = monotonic();
         let reply = self.status(address, to, timeout).await;
         let took = monotonic().duration_since(asked);
-        let own = self.clocks.said();
+        let own = self.clocks.reported_time();
         if self.address(to).is_none() {
             return; // It is no member any more.
         }

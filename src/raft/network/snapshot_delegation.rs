@@ -1,4 +1,4 @@
-//! Snapshots that are sent by a nearby member instead of the leader.
+//! Snapshots that a nearby member sends in place of the leader: how the leader asks, and how the member sends.
 //!
 //! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
 //! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
@@ -114,7 +114,7 @@ async fn ask(peers: &Peers, node_id: u64, address: &str, delegation: &Delegation
     }
 }
 
-// Sends a snapshot to a nearby node on behalf of the leader: see `network::delegation` for the reason.
+// Sends a snapshot to a nearby node on behalf of the leader.
 
 /// The interval at which the leader gets a progress report.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -224,7 +224,8 @@ mod tests {
     use quorate_core::model::{Locality, PlaceName};
     use quorate_wire::quorate::peer::Reply;
 
-    use super::super::envelope::{Announcement, PeerIdentity};
+    use super::super::announcement::Announcement;
+    use super::super::envelope::PeerIdentity;
     use super::super::transport::CallError;
     use super::*;
     use crate::SupportedLevels;

@@ -1,4 +1,4 @@
-//! Founds a cluster from the files of a backup.
+//! Backups: a node's state at one index as files, and the founding of a cluster from such files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use super::new_cluster;
 use super::new_cluster::{NewCluster, PreviousCluster, found, previous_clusters};
 use crate::apply::{AppliedState, ClusterSettings, read_suspensions};
 use crate::log::LogStore;
-use crate::replica::{NodeIdentity, Replica, ReplicaError, log_dir, state_dir};
+use crate::replica::{Replica, log_dir, state_dir};
+use crate::replica_error::ReplicaError;
+use crate::replica_options::NodeIdentity;
 use crate::snapshot::SnapshotFiles;
 use crate::{AppliedMark, FeatureLevel, NodeAddress, blocking, codec};
 

@@ -1,4 +1,5 @@
-//! The basic operation: turns a state at an index into that of a new cluster with one member and an empty log.
+//! The basic operation: turns a state at an index into that of a new cluster with one member and an empty log. The new
+//! cluster remembers the previous ones whose zookies stay valid.
 //!
 //! What remains: everything that can be read, at its old index. What is new: the lineage, so that no zookie or message
 //! of the old cluster is accepted as one of this cluster; the members, of which there is one; the log, which begins
@@ -14,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::apply::{AppliedState, ClusterSettings};
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{StoredMembership, Vote};
-use crate::replica::{NodeIdentity, ReplicaError};
+use crate::replica_error::ReplicaError;
+use crate::replica_options::NodeIdentity;
 use crate::{NodeAddress, codec, identity};
 
 /// Added to the hash chain, to distinguish the new cluster's history from the old one's.

@@ -19,7 +19,9 @@ use super::new_cluster::{NewCluster, found};
 use crate::apply::{AppliedState, Applier, Apply, ApplyError};
 use crate::log::LogStore;
 use crate::openraft_types::{LogId, StoredMembership};
-use crate::replica::{NodeIdentity, ReplicaError, log_dir, state_dir};
+use crate::replica::{log_dir, state_dir};
+use crate::replica_error::ReplicaError;
+use crate::replica_options::NodeIdentity;
 use crate::snapshot::SnapshotFolder;
 use crate::{NodeAddress, identity};
 

@@ -1,5 +1,5 @@
-//! Tracks whether snapshots can be made. A failure costs a node only disk space: the log is not shortened, and another
-//! attempt follows.
+//! Makes snapshots on request, purges the log behind them, and tracks whether snapshots can be made. A failure costs a node
+//! only disk space: the log is not shortened, and another attempt follows.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -105,27 +105,47 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A member that answers, but has lacked entries for longer than this, is catching up.
 const MAX_STEADY_LAG: Duration = Duration::from_secs(1);
 
+/// Why a requested snapshot was not made, or the log not purged behind it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SnapshotError {
+    /// The state is empty.
+    #[error("nothing is applied yet, so there is nothing to snapshot")]
+    NothingApplied,
+    /// The attempt failed, for example for lack of disk space.
+    #[error("{0}")]
+    Failed(String),
+    /// The deadline passed, or Raft has stopped.
+    #[error("{0}")]
+    Unfinished(String),
+}
+
+impl SnapshotError {
+    fn unfinished(cause: impl std::fmt::Display) -> Self {
+        Self::Unfinished(cause.to_string())
+    }
+}
+
 impl Replica {
     /// Makes a snapshot of the applied state, and purges the log that it covers. Entries that a member needs to catch
     /// up are kept, within the disk budget.
-    pub async fn snapshot(&self, deadline: Instant) -> Result<(), String> {
+    pub async fn snapshot(&self, deadline: Instant) -> Result<(), SnapshotError> {
         let target = self.applied().borrow().revision.index();
         if target == 0 {
-            return Err("nothing is applied yet, so there is nothing to snapshot".into());
+            return Err(SnapshotError::NothingApplied);
         }
         let mut failures = self.snapshots().build_status().watch();
         failures.mark_unchanged();
         let covered = loop {
             // Repeated each time: a request is dropped while another snapshot is being made, which may cover less.
-            self.raft().trigger().snapshot().await.map_err(|error| error.to_string())?;
+            self.raft().trigger().snapshot().await.map_err(SnapshotError::unfinished)?;
             let built =
                 move |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.as_ref().is_some_and(|id| id.index >= target);
             match self.raft().wait(Some(SNAPSHOT_RETRY)).metrics(built, "a snapshot of what is applied").await {
                 Ok(metrics) => break metrics.snapshot.map_or(0, |id| id.index),
-                Err(error) if monotonic() >= deadline => return Err(error.to_string()),
+                Err(error) if monotonic() >= deadline => return Err(SnapshotError::unfinished(error)),
                 Err(_) if failures.has_changed().is_ok_and(|changed| changed) => {
                     if let Some(failure) = &*failures.borrow_and_update() {
-                        return Err(failure.to_string());
+                        return Err(SnapshotError::Failed(failure.to_string()));
                     }
                 }
                 Err(_) => {}
@@ -135,7 +155,7 @@ impl Replica {
         if upto <= self.status().purged {
             return Ok(());
         }
-        self.raft().trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
+        self.raft().trigger().purge_log(upto).await.map_err(SnapshotError::unfinished)?;
         let purged =
             move |metrics: &RaftMetrics<TypeConfig>| metrics.purged.as_ref().is_some_and(|id| id.index >= upto);
         let left = deadline.saturating_duration_since(monotonic());
@@ -143,7 +163,7 @@ impl Replica {
             .wait(Some(left))
             .metrics(purged, "the log to be purged")
             .await
-            .map_err(|error| error.to_string())?;
+            .map_err(SnapshotError::unfinished)?;
         Ok(())
     }
 
@@ -288,7 +308,7 @@ mod tests {
         let folder = dir.path().join("snapshots");
         fs::remove_dir_all(&folder).unwrap();
         fs::write(&folder, b"no folder").unwrap();
-        let why = replica.snapshot(monotonic() + Duration::from_secs(30)).await.unwrap_err();
+        let why = replica.snapshot(monotonic() + Duration::from_secs(30)).await.unwrap_err().to_string();
         write(&replica).await;
         let status = replica.status();
         assert_eq!((status.snapshot, status.purged), (0, 0));

@@ -7,8 +7,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::{fs, io};
 
 use openraft::storage::Snapshot as RaftSnapshot;
@@ -20,6 +19,7 @@ use quorate_storage::store::{CheckpointStore, FileEntry, StoreError};
 
 use super::build;
 use super::build::BuildStatus;
+use super::files::SnapshotFiles;
 use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
 use crate::apply::AppliedState;
 use crate::codec;
@@ -236,67 +236,5 @@ fn remove(path: &Path) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
-    }
-}
-
-// The files of one snapshot.
-//
-// A folder that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
-
-/// A snapshot's folder and its list of files. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct SnapshotFiles {
-    folder: Arc<Folder>,
-    files: Arc<[FileEntry]>,
-}
-
-#[derive(Debug)]
-struct Folder {
-    path: PathBuf,
-    obsolete: AtomicBool,
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if self.obsolete.load(Ordering::Acquire)
-            && let Err(error) = fs::remove_dir_all(&self.path)
-        {
-            log_warn!(path = %self.path.display(), %error, "an old snapshot could not be removed");
-        }
-    }
-}
-
-impl SnapshotFiles {
-    /// Creates the handle of a folder that is removed with its last user, until [`SnapshotFiles::keep`] is called.
-    pub(super) fn new(path: PathBuf, files: Vec<FileEntry>) -> Self {
-        let folder = Folder { path, obsolete: AtomicBool::new(true) };
-        Self { folder: Arc::new(folder), files: files.into() }
-    }
-
-    /// No files at all.
-    pub(crate) fn none() -> Self {
-        let files = Self::new(PathBuf::new(), Vec::new());
-        files.keep();
-        files
-    }
-
-    /// Keeps the folder after its last user.
-    pub(super) fn keep(&self) {
-        self.folder.obsolete.store(false, Ordering::Release);
-    }
-
-    /// The folder of the files.
-    pub(crate) fn path(&self) -> &Path {
-        &self.folder.path
-    }
-
-    /// The files, in sending order.
-    pub(crate) fn list(&self) -> &[FileEntry] {
-        &self.files
-    }
-
-    /// Removes the folder once nobody uses it any more.
-    pub(super) fn retire(&self) {
-        self.folder.obsolete.store(true, Ordering::Release);
     }
 }

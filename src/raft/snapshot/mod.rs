@@ -2,10 +2,12 @@
 //! that holds it.
 
 mod build;
+mod files;
 mod folder;
 mod receiver;
 
+pub use build::SnapshotError;
 pub(super) use build::is_damage;
-pub(super) use folder::SnapshotFiles;
+pub(super) use files::SnapshotFiles;
 pub(super) use folder::SnapshotFolder;
 pub use receiver::SnapshotProgress;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use quorate_storage::store::{FileEntry, verify_checkpoint};
 
-use super::folder::SnapshotFiles;
+use super::files::SnapshotFiles;
 
 /// The received part of a snapshot from another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

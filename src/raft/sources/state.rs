@@ -1,4 +1,4 @@
-//! The state of a source, without its rows.
+//! The state of a source, without its rows. Its health and a summary of all sources, for operators, follow from that state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

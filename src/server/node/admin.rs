@@ -143,7 +143,7 @@ impl ClusterAdmin for Admin {
             replica
                 .snapshot(Instant::now() + SNAPSHOT_TIMEOUT)
                 .await
-                .map_err(|why| Error::new(ErrorCode::Internal, why))?;
+                .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
             let status = replica.status();
             Ok(SnapshotTaken { snapshot: Revision::new(status.snapshot), purged: Revision::new(status.purged) })
         }

@@ -1,4 +1,5 @@
-//! What the points do: they follow, renew their leases, and answer checks that take their time.
+//! What the points do: they follow, renew their leases, and answer checks that take their time. Some follow a relay instead
+//! of a node, and each holds only a part of the relationships.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

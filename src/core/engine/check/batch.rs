@@ -1,10 +1,12 @@
-//! Checks that share results: of one subject on many resources, or of many subjects on one resource.
+//! Checks that share results: of one subject on many resources, or of many subjects on one resource. The walks of lookups ask
+//! for parts of permissions in the same way.
 
 use super::calls::OperandValue;
 use super::evaluation::Evaluation;
+use super::name_resolution::kind;
 use super::node::{Node, TruthBound};
+use super::outcome::{CAVEAT_STEPS_PER_READ, CheckOutcome};
 use super::qualifiers::QualifierEvaluator;
-use super::request::{CAVEAT_STEPS_PER_READ, CheckOutcome, kind};
 use super::residual::Residual;
 use crate::engine::budget::Meter;
 use crate::engine::explanation::Verdict;

@@ -1,4 +1,5 @@
-//! Evaluates calls: reads the attributes of the object and of the subject, and passes them to a caveat.
+//! Evaluates calls: reads the attributes of the object and of the subject, and passes them to a caveat. Explains a call by
+//! the relationships that it read.
 //!
 //! Invariant: a parameter gets its value from its argument alone, so no request overrules what is stored. An attribute
 //! without a usable value makes the call *unknown*, whatever its other arguments are: it is then false for granting and
@@ -18,9 +19,6 @@ use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdi
 use crate::engine::plan::{CallPlan, MemberId, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
-
-/// The values of the subject's attributes that were read; `None` for an attribute without a usable one.
-pub(super) type SubjectValues = foldhash::HashMap<MemberId, Option<ArgumentValue>>;
 
 /// What an operand is in one question.
 #[derive(Debug)]

@@ -5,14 +5,15 @@
 use std::ops::ControlFlow;
 
 use super::breadth_first::{BreadthFirstSearch, SearchState};
-use super::calls::SubjectValues;
+
 use super::memo::{Memo, Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx, TruthBound};
+use super::outcome::CheckOutcome;
 use super::qualifiers::QualifierEvaluator;
 use super::reader::Reader;
-use super::request::CheckOutcome;
 use super::reverse_scan::{ReverseScans, first_held};
 use super::small_map::SmallMap;
+use crate::caveat::ArgumentValue;
 use crate::engine::CheckError;
 use crate::engine::budget::{Budget, Meter};
 use crate::engine::explanation::Verdict;
@@ -331,3 +332,6 @@ impl<'a> Evaluation<'a> {
         Ok(false)
     }
 }
+
+/// The values of the subject's attributes that were read; `None` for an attribute without a usable one.
+type SubjectValues = foldhash::HashMap<MemberId, Option<ArgumentValue>>;

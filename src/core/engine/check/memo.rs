@@ -1,4 +1,5 @@
-//! The results of an evaluation, and the bookkeeping that makes them correct in cycles.
+//! The results of an evaluation, and the bookkeeping that makes them correct in cycles. Also what the schema and the subject
+//! decide about a node without a read.
 //!
 //! # The correct answer
 //! Nodes are equations over each other: union, intersection and arrows are monotone, exclusion negates its right side.

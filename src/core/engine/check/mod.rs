@@ -13,6 +13,7 @@ mod breadth_first;
 mod calls;
 #[cfg(test)]
 mod caveat_tests;
+mod context;
 mod evaluation;
 mod explain;
 #[cfg(test)]
@@ -21,7 +22,9 @@ mod explain_tests;
 mod inactive_version_tests;
 mod memo;
 mod missing_context;
+mod name_resolution;
 mod node;
+mod outcome;
 mod qualifiers;
 mod reader;
 mod request;
@@ -35,8 +38,9 @@ mod tests;
 
 pub(super) use batch::{ResourceChecks, SubjectChecks};
 pub(super) use calls::{OperandValue, wrong_type};
+pub use context::CheckContext;
+pub(super) use name_resolution::{kind, member, resource_member, subject_kind};
+pub use outcome::CheckOutcome;
 pub(super) use qualifiers::earlier;
-pub use request::CheckOutcome;
-pub use request::{CheckContext, CheckItem, check, check_bulk, check_call, explain};
-pub(super) use request::{kind, member, resource_member, subject_kind};
+pub use request::{CheckItem, check, check_bulk, check_call, explain};
 pub(super) use residual::Residual;

@@ -3,13 +3,16 @@
 use foldhash::{HashMap, HashMapExt};
 
 use super::batch::SubjectChecks;
+use super::context::CheckContext;
 use super::evaluation::Evaluation;
+use super::name_resolution::{kind, member, resource_member, subject_kind};
+use super::outcome::CheckOutcome;
 use super::qualifiers::QualifierEvaluator;
 use crate::caveat::CaveatContext;
-use crate::engine::plan::{CallPlan, MemberId, Plan, SubjectKind, TypeId};
+use crate::engine::plan::{CallPlan, Plan};
 use crate::engine::{Budget, CheckError, Explanation, ExplanationLimits, Verdict, suspension};
-use crate::model::{Decision, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs, TypeName};
-use crate::schema::{Call, WildcardSubjects};
+use crate::model::{ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs};
+use crate::schema::Call;
 use crate::store::TupleReader;
 
 /// One question.
@@ -132,105 +135,4 @@ pub fn check_bulk(
         results[index] = Some(result);
     }
     results.into_iter().map(|result| result.expect("every item stands in one group")).collect()
-}
-
-// Finds the names of a question in the plan.
-
-/// The member that is asked for on one object.
-pub(in crate::engine) fn resource_member(
-    plan: &Plan,
-    resource: &ObjectRef,
-    permission: &RelationName,
-) -> Result<MemberId, CheckError> {
-    if resource.object_id.is_wildcard() {
-        return Err(CheckError::WildcardResource { resource: resource.clone() });
-    }
-    member(plan, &resource.object_type, permission)
-}
-
-/// The kind of subject that is asked for. It may be a wildcard in languages where a wildcard stands for objects alone:
-/// it has what is written for everyone.
-pub(in crate::engine) fn subject_kind(plan: &Plan, subject: &SubjectRef) -> Result<SubjectKind, CheckError> {
-    if subject.is_wildcard() && plan.schema().everyone == WildcardSubjects::WithUsersets {
-        return Err(CheckError::WildcardSubject { subject: subject.object.clone() });
-    }
-    kind(plan, subject)
-}
-
-/// The kind of `subject`, which may be a wildcard.
-pub(in crate::engine) fn kind(plan: &Plan, subject: &SubjectRef) -> Result<SubjectKind, CheckError> {
-    match &subject.relation {
-        None => definition(plan, &subject.object.object_type).map(SubjectKind::Object),
-        Some(relation) => member(plan, &subject.object.object_type, relation).map(SubjectKind::Userset),
-    }
-}
-
-/// The type of that name.
-pub(in crate::engine) fn definition(plan: &Plan, name: &TypeName) -> Result<TypeId, CheckError> {
-    plan.type_id(name)
-        .ok_or_else(|| CheckError::UnknownDefinition { is_model: plan.schema().outline.is_model, name: name.clone() })
-}
-
-/// The relation or permission of that name.
-pub(in crate::engine) fn member(
-    plan: &Plan,
-    object_type: &TypeName,
-    name: &RelationName,
-) -> Result<MemberId, CheckError> {
-    let found = plan.member_id(definition(plan, object_type)?, name);
-    found.ok_or_else(|| CheckError::UnknownRelation {
-        is_model: plan.schema().outline.is_model,
-        definition: object_type.clone(),
-        name: name.clone(),
-    })
-}
-
-// What comes of a check.
-
-/// The answer, and what it cost.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CheckOutcome {
-    /// The answer.
-    pub decision: Decision,
-    /// Tuples looked up or visited.
-    pub reads: u64,
-    /// Steps that evaluations of caveats took.
-    pub caveat_steps: u64,
-    /// Relations and permissions of objects that were evaluated; none when the answer was known from an earlier item.
-    pub evaluated: u64,
-    /// The earliest expiration among what the answer depends on; the answer cannot change before that. `None` if
-    /// nothing expires.
-    pub holds_until: Option<TimestampMs>,
-}
-
-/// Steps of a caveat that cost about as much as one tuple.
-pub(super) const CAVEAT_STEPS_PER_READ: u64 = 100;
-
-impl CheckOutcome {
-    /// The total cost, in tuples.
-    pub(in crate::engine) fn work(&self) -> u64 {
-        self.reads + self.caveat_steps / CAVEAT_STEPS_PER_READ
-    }
-}
-
-// The input of a check besides its question: the time, the parameters of caveats, and who is suspended.
-
-/// The time and the context that relationships are evaluated with. The engine reads no clock.
-#[derive(Debug, Clone)]
-#[cfg_attr(test, derive(Default))]
-pub struct CheckContext {
-    /// A relationship that expires at this time or before does not count.
-    pub now: TimestampMs,
-    /// Parameters of caveats. What is stored with a relationship takes precedence.
-    pub context: CaveatContext,
-    /// The subjects that are denied everything.
-    pub suspended: SuspendedSubjects,
-}
-
-impl CheckContext {
-    /// The context at `now` where there are no suspensions, such as in a file of tests.
-    #[must_use]
-    pub fn without_suspensions(now: TimestampMs, context: CaveatContext) -> Self {
-        Self { now, context, suspended: SuspendedSubjects::NONE }
-    }
 }

@@ -133,7 +133,7 @@ pub(super) fn first_held(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::check::request::member;
+    use crate::engine::check::name_resolution::member;
     use crate::engine::testbed::{
         Fixture, SchemaText, and, any, computed, groups, guarded_folders, minus, or, relation_name, type_name,
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
-use crate::engine::check::request::member;
+use crate::engine::check::name_resolution::member;
 use crate::engine::testbed::{
     Fixture, SchemaText, and, any, computed, groups, guarded_folders, or, relation_name, type_name,
 };

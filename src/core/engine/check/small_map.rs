@@ -1,5 +1,5 @@
 //! A table of what one evaluation knows. Most evaluations know a handful of things: these stand in a list, which needs no
-//! memory from the allocator, and are found by comparing each.
+//! memory from the allocator, and are found by comparing each. Larger tables come from a pool.
 
 use std::hash::Hash;
 

@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, MemberId};
+use super::compiled_schema::{Arrow, Body, Edge, Expr, Member};
+use super::ids::MemberId;
 use crate::caveat::{ArgumentValue, Caveat, EqualitySide, ParameterType};
 use crate::model::RelationName;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Schema};

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt};
 
 use super::calls::{CallPlan, put_leaders_first};
-use super::compiled_schema::{
-    Arrow, Body, Edge, Expr, Hop, Member, MemberId, Plan, RelationPlan, Type, TypeId, Userset,
-};
+use super::compiled_schema::{Arrow, Body, Edge, Expr, Hop, Member, Plan, RelationPlan, Type, Userset};
 use super::cycles::circular;
+use super::ids::{MemberId, TypeId};
 use super::inactive_version::{InactiveVersionMembers, Polarity};
-use super::reachability::{Reachability, dependents, impure, unnamed};
+use super::reach_set::Reachability;
+use super::reachability::{dependents, impure, unnamed};
 use crate::model::{RelationName, TypeName};
 use crate::schema::{self, AllowedSubject, ArrowKind, InvalidTuples, Rewrite, Schema, TypeRestriction};
 

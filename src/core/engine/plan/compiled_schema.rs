@@ -6,7 +6,9 @@ use std::sync::Arc;
 use foldhash::HashMap;
 
 use super::calls::CallPlan;
-use super::reachability::{ReachSet, Reachability, expr_references};
+use super::ids::{MemberId, SubjectKind, TypeId};
+use super::reach_set::{ReachSet, Reachability};
+use super::reachability::expr_references;
 use crate::caveat::Caveat;
 use crate::model::{ObjectRef, Qualifiers, RelationName, Tuple, TypeName};
 use crate::schema::{InvalidTuples, Schema, TypeRestriction, WildcardSubjects};
@@ -328,36 +330,5 @@ impl Arrow {
         self.hops.iter().find(|hop| {
             hop.object_type.as_str() == object_type && hop.relation.as_ref().map(|r| r.as_str()) == relation
         })
-    }
-}
-
-// Numbers that stand for the names of a schema, and the kinds of subjects that they make.
-
-/// A type of the schema.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::engine) struct TypeId(pub(super) u32);
-
-/// A relation or permission of a type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::engine) struct MemberId(pub(super) u32);
-
-/// The kind of subject that a check asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(in crate::engine) enum SubjectKind {
-    /// An object of a type.
-    Object(TypeId),
-    /// The members of a relation or permission.
-    Userset(MemberId),
-}
-
-impl TypeId {
-    pub(super) fn index(self) -> usize {
-        self.0 as usize
-    }
-}
-
-impl MemberId {
-    pub(super) fn index(self) -> usize {
-        self.0 as usize
     }
 }

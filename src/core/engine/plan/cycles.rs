@@ -3,8 +3,10 @@
 //! Whether a check of such a member has an answer depends on where the evaluation begins, and so on earlier results. So
 //! each check of these members must begin without any.
 
-use super::compiled_schema::{Expr, Member, MemberId};
-use super::reachability::{ReachSet, each_reference, expr_references, follow};
+use super::compiled_schema::{Expr, Member};
+use super::ids::MemberId;
+use super::reach_set::ReachSet;
+use super::reachability::{each_reference, expr_references, follow};
 
 /// The members that can lead to an exclusion that depends on itself.
 pub(super) fn circular(members: &[Member], dependents: &[Vec<MemberId>]) -> ReachSet {

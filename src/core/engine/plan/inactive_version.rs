@@ -14,7 +14,8 @@
 
 use std::cell::RefCell;
 
-use super::compiled_schema::{Body, Expr, MemberId, RelationPlan, TypeId};
+use super::compiled_schema::{Body, Expr, RelationPlan};
+use super::ids::{MemberId, TypeId};
 use crate::model::{RelationName, TypeName};
 use crate::schema::{Member, Relation, Schema, TypeRestriction};
 

@@ -5,12 +5,15 @@ mod calls;
 mod compile;
 mod compiled_schema;
 mod cycles;
+mod ids;
 mod inactive_version;
+mod reach_set;
 mod reachability;
 mod reverse;
 
 pub(super) use calls::{CallPlan, IndexedAttribute, Operand};
 pub use compiled_schema::Plan;
-pub(super) use compiled_schema::{Arrow, Body, Edge, Expr, MemberId, RelationPlan, SubjectKind, TypeId};
-pub(super) use reachability::ReachSet;
+pub(super) use compiled_schema::{Arrow, Body, Edge, Expr, RelationPlan};
+pub(super) use ids::{MemberId, SubjectKind, TypeId};
+pub(super) use reach_set::ReachSet;
 pub(super) use reverse::{ReverseEdgeKind, ReversePlan};

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 
 use super::calls::CallPlan;
-use super::compiled_schema::{Arrow, Body, Edge, Expr, MemberId, Plan, RelationPlan, SubjectKind, TypeId};
+use super::compiled_schema::{Arrow, Body, Edge, Expr, Plan, RelationPlan};
+use super::ids::{MemberId, SubjectKind, TypeId};
 use crate::model::RelationName;
 
 /// What leads to one member.

@@ -1,5 +1,5 @@
-//! Reads the JSON of a model, in the form of OpenFGA's API. Field names may be in snake case or camel case, as in
-//! protocol buffers. Unknown fields are ignored.
+//! Reads the JSON of a model, in the form of OpenFGA's API. Field names may be in snake case or camel case, as in protocol
+//! buffers. Unknown fields are ignored. `Model` takes a text in either form, JSON or the DSL.
 
 use super::json::Node;
 use super::model::{

@@ -1,4 +1,5 @@
-//! Compiles the syntax tree to the representation, and maps faults back to places in the text.
+//! Compiles the syntax tree to the representation, and maps faults back to places in the text. The caveats of a schema are
+//! compiled with it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use quorate_core::model::{RowName, RowVersion, SourceName, StoreId, Tuple, Tuple
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
-use super::super::applier::CommandContext;
+use super::super::command_context::CommandContext;
 use super::reference_counts::ReferenceCounts;
 use crate::sources::{Row, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState};
 

@@ -4,7 +4,7 @@ use quorate_core::model::{TimestampMs, Tuple, TypeRelation};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
-use super::super::applier::CommandContext;
+use super::super::command_context::CommandContext;
 use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::refused;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::model::{Revision, RowName, SourceName, StoreId, TimestampMs, Tuple, TypeRelation, limits};
 use quorate_storage::store::{StateBatch, StoreError};
 
-use super::super::applier::CommandContext;
+use super::super::command_context::CommandContext;
 use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::ingest::{record_heartbeat, session};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_core::model::RowVersion;
 use quorate_storage::store::{StateBatch, StoreError};
 
-use super::super::applier::CommandContext;
+use super::super::command_context::CommandContext;
 use super::change_set::ChangeSet;
 use super::ingest::{is_kept, record_heartbeat, session};
 use super::ownership::{self, SourceTable};

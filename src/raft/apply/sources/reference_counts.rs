@@ -17,7 +17,7 @@ use quorate_core::model::{Qualifiers, StoreId, TimestampMs, Tuple, TupleKey, Tup
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
-use super::super::applier::CommandContext;
+use super::super::command_context::CommandContext;
 use super::super::tuples::DeleteEvents;
 use crate::sources::{SourceKey, SourceState, put_qualifiers, take_qualifiers};
 

@@ -1,4 +1,4 @@
-//! Cases on batches, and on records other than tuples.
+//! Cases on batches, and on records other than tuples. These are models, and the directory of stores, among others.
 
 use std::ops::ControlFlow;
 

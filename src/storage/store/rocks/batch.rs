@@ -17,7 +17,8 @@ use super::super::{
     ChangeRecord, MetaKey, ModelBatch, RequestRecord, ScanOrder, StateBatch, StorageTier, StoreChange, StoreError,
     codec,
 };
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord};
 use super::mvcc::{self, LATEST, LiveVersion};
 use super::options::Family;

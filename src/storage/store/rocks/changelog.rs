@@ -6,7 +6,7 @@ use quorate_core::model::{Revision, StoreId};
 use rocksdb::ReadOptions;
 
 use super::super::{ChangeRecord, StoreError, codec};
-use super::instance::{Database, engine, handle};
+use super::database::{Database, engine, handle};
 use super::keys::{self, Prefix};
 use super::options::Family;
 

@@ -12,7 +12,8 @@ use rocksdb::checkpoint::Checkpoint;
 
 use super::super::{CheckpointInfo, FileEntry, StoreError};
 use super::data_folder;
-use super::instance::{Database, engine, open_read_only, read_meta, read_retained};
+use super::database::{Database, engine, read_meta};
+use super::instance::{open_read_only, read_retained};
 use super::keys::MetaRecord;
 use super::options::StoreOptions;
 
@@ -33,12 +34,12 @@ pub(super) fn create(
         return Err(StoreError::Engine(format!("{} exists: a checkpoint needs a new folder", into.display())));
     }
     let building = building_path(into)?;
-    data_folder::remove_folder(&building)?;
+    durable_files::remove_folder(&building)?;
     let made = build(db, store, earlier, &building, into);
     if made.is_err() {
         // An unfinished checkpoint wastes disk space, which may be short. If its removal fails now, the next start
         // removes it.
-        let _ = data_folder::remove_folder(&building);
+        let _ = durable_files::remove_folder(&building);
     }
     made
 }
@@ -59,19 +60,19 @@ fn build(
     let known = EarlierTables::new(earlier);
     let mut entries = Vec::new();
     let mut hashed = 0;
-    for name in data_folder::names(building)? {
+    for name in durable_files::names(building)? {
         let path = building.join(&name);
         if let Some(entry) = known.find(&path, &name) {
             entries.push(entry.clone());
             continue;
         }
-        data_folder::sync_file(&path)?;
+        durable_files::sync_file(&path)?;
         let entry = describe(&path, name)?;
         hashed += entry.bytes;
         entries.push(entry);
     }
-    data_folder::sync_folder(building)?;
-    data_folder::rename(building, into)?;
+    durable_files::sync_folder(building)?;
+    durable_files::rename(building, into)?;
     Ok(CheckpointInfo { revision: retained.applied, oldest: retained.oldest, applied, files: entries, hashed })
 }
 
@@ -120,10 +121,10 @@ fn building_path(into: &Path) -> Result<PathBuf, StoreError> {
 
 /// Removes the engine's log for humans. Opening a database writes it, even read-only; it is no part of the state.
 fn remove_diagnostics(folder: &Path) -> Result<(), StoreError> {
-    for name in data_folder::names(folder)? {
+    for name in durable_files::names(folder)? {
         if name == "LOG" || name.starts_with("LOG.old.") {
             let path = folder.join(name);
-            fs::remove_file(&path).map_err(data_folder::failed("remove", &path))?;
+            fs::remove_file(&path).map_err(durable_files::failed("remove", &path))?;
         }
     }
     Ok(())
@@ -131,10 +132,10 @@ fn remove_diagnostics(folder: &Path) -> Result<(), StoreError> {
 
 /// The list entry of a file.
 pub(in crate::store) fn describe(path: &Path, name: String) -> Result<FileEntry, StoreError> {
-    let file = File::open(path).map_err(data_folder::failed("read", path))?;
-    let bytes = file.metadata().map_err(data_folder::failed("read", path))?.len();
+    let file = File::open(path).map_err(durable_files::failed("read", path))?;
+    let bytes = file.metadata().map_err(durable_files::failed("read", path))?.len();
     let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file).map_err(data_folder::failed("read", path))?;
+    hasher.update_reader(file).map_err(durable_files::failed("read", path))?;
     Ok(FileEntry { name, bytes, blake3: *hasher.finalize().as_bytes() })
 }
 
@@ -158,7 +159,7 @@ pub fn verify_checkpoint(dir: &Path, files: &[FileEntry]) -> Result<(), StoreErr
         }
     }
     // A stray write-ahead log or table file could change the content of the opened database.
-    match data_folder::names(dir)?.into_iter().find(|name| !listed.contains(name.as_str())) {
+    match durable_files::names(dir)?.into_iter().find(|name| !listed.contains(name.as_str())) {
         Some(stray) => Err(corrupt(format!("{stray} is not in the list"))),
         None => Ok(()),
     }

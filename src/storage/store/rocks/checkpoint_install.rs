@@ -12,7 +12,8 @@ use quorate_runtime::mutants::Mutant;
 
 use super::super::StoreError;
 use super::data_folder::GenerationId;
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::options::Family;
 use super::{RocksStore, data_folder};
 
@@ -40,7 +41,7 @@ impl RocksStore {
         let next = self.next_generation()?;
         let installed = self.install_steps(checkpoint, next, &mut |_| Ok(()));
         if installed.is_err() && self.folder.current()? != Some(next) {
-            data_folder::remove_folder(&self.folder.generation(next))?;
+            durable_files::remove_folder(&self.folder.generation(next))?;
         }
         installed?;
         permit.replaced(self.generation().applied());
@@ -61,13 +62,13 @@ impl RocksStore {
         reached: &mut dyn FnMut(InstallStep) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let target = self.folder.generation(next);
-        fs::create_dir(&target).map_err(data_folder::failed("create", &target))?;
+        fs::create_dir(&target).map_err(durable_files::failed("create", &target))?;
         reached(InstallStep::FolderMade)?;
 
-        for name in data_folder::names(checkpoint)? {
+        for name in durable_files::names(checkpoint)? {
             take_file(&checkpoint.join(&name), &target.join(&name))?;
         }
-        data_folder::sync_folder(&target)?;
+        durable_files::sync_folder(&target)?;
         self.folder.sync()?;
         reached(InstallStep::FilesCopied)?;
 
@@ -101,9 +102,9 @@ impl RocksStore {
 fn take_file(from: &Path, to: &Path) -> Result<(), StoreError> {
     let immutable = from.extension().is_some_and(|extension| extension == "sst");
     if immutable && fs::hard_link(from, to).is_ok() {
-        return data_folder::sync_file(to);
+        return durable_files::sync_file(to);
     }
     // Linking fails across file systems, and on those without links.
-    fs::copy(from, to).map_err(data_folder::failed("copy to", to))?;
-    data_folder::sync_file(to)
+    fs::copy(from, to).map_err(durable_files::failed("copy to", to))?;
+    durable_files::sync_file(to)
 }

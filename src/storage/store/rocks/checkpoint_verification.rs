@@ -9,7 +9,8 @@ use rocksdb::{Cache, ReadOptions, properties};
 
 use super::super::{MetaKey, ScanOrder, StoreError, codec};
 use super::batch::meta_record;
-use super::instance::{Database, engine, handle, open_read_only, read_meta, read_retained};
+use super::database::{Database, engine, handle, read_meta};
+use super::instance::{open_read_only, read_retained};
 use super::keys::{self, TupleNames};
 use super::options::{Family, StoreOptions};
 use super::{expiration_index, key_values, openfga_models, schema_releases, store_catalog, values};

@@ -13,7 +13,8 @@ use std::ops::Range;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
 use super::super::StoreError;
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::options::Family;
 
 /// The families in which new keys sort last, or whose keys are versions of one value.

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::super::StoreError;
+use super::durable_files::{failed, names, remove_folder, rename, sync_folder, write_file};
 
 const CURRENT: &str = "CURRENT";
 const NEXT_CURRENT: &str = "CURRENT.next";
@@ -129,65 +130,6 @@ impl DataFolder {
         }
         Ok(left.len())
     }
-}
-
-// Files and folders whose changes survive a power cut. Knows nothing of their content.
-
-/// Adds the operation and the path to an IO error.
-pub(super) fn failed<'a>(doing: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> StoreError + 'a {
-    move |e| StoreError::Engine(format!("cannot {doing} {}: {e}", path.display()))
-}
-
-/// Makes the entries of a folder durable.
-pub(super) fn sync_folder(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|folder| folder.sync_all()).map_err(failed("sync", path))
-}
-
-/// Makes a file's content durable.
-pub(super) fn sync_file(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(failed("sync", path))
-}
-
-/// Writes a file durably; its name is durable only after the folder is synced.
-pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let write = || {
-        let mut file = File::create(path)?;
-        file.write_all(content)?;
-        file.sync_all()
-    };
-    write().map_err(failed("write", path))
-}
-
-/// Renames a file durably, replacing any file with the new name.
-pub(super) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
-    fs::rename(from, to).map_err(failed("rename to", to))?;
-    match to.parent() {
-        Some(folder) => sync_folder(folder),
-        None => Ok(()),
-    }
-}
-
-/// Removes a folder with its content. A missing folder is no error.
-pub(super) fn remove_folder(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_dir_all(path) {
-        Ok(()) => Ok(()),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(failed("remove", path)(e)),
-    }
-}
-
-/// The names in a folder, sorted. A name that is not UTF-8 is foreign, and an error.
-pub(super) fn names(folder: &Path) -> Result<Vec<String>, StoreError> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed("list", folder))? {
-        let name = entry.map_err(failed("list", folder))?.file_name();
-        let text = name.into_string().map_err(|name| {
-            StoreError::Engine(format!("{} contains an unexpected file: {name:?}", folder.display()))
-        })?;
-        names.push(text);
-    }
-    names.sort();
-    Ok(names)
 }
 
 #[cfg(test)]

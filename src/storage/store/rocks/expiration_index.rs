@@ -20,7 +20,8 @@ use quorate_core::model::{Revision, StoreId, TimestampMs, TupleKey};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::{ExpiredPage, ExpiringTuple, ScanOrder, StorageTier, StoreError};
-use super::instance::{DatabaseInstance, engine, read_meta};
+use super::database::{engine, read_meta};
+use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord};
 use super::mvcc::RawIterator;
 use super::options::Family;

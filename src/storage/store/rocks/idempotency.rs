@@ -3,7 +3,7 @@
 use quorate_core::model::{IdempotencyKey, Revision, StoreId};
 
 use super::super::{RequestRecord, StoreError};
-use super::instance::{Database, engine, handle};
+use super::database::{Database, engine, handle};
 use super::options::Family;
 use super::{keys, values};
 

@@ -11,15 +11,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::RwLock;
 use quorate_core::model::{Revision, StoreId};
 use quorate_runtime::log_warn;
-use rocksdb::{Cache, ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};
+use rocksdb::{Cache, ColumnFamily};
 
 use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
 use super::data_folder::{DataFolder, GenerationId};
-use super::gc::Pins;
+use super::database::{Database, engine, handle, read_meta};
 use super::keys::MetaRecord;
 use super::mvcc::LATEST;
 use super::options::{Family, StoreOptions};
+use super::pins::Pins;
 use super::store_catalog::StoreCache;
 use super::{data_folder, mvcc, options, schema_releases, values, wal_repair, write_times};
 
@@ -75,7 +76,7 @@ impl Drop for InstanceFiles {
     fn drop(&mut self) {
         if self.retired.load(Ordering::Acquire) {
             // What cannot be removed now is removed when the store is opened next.
-            if let Err(error) = data_folder::remove_folder(&self.folder.generation(self.id)) {
+            if let Err(error) = durable_files::remove_folder(&self.folder.generation(self.id)) {
                 log_warn!(%error, "the files of a replaced generation stay until the next start");
             }
         }
@@ -86,7 +87,7 @@ impl DatabaseInstance {
     /// Creates the first database of an empty data folder.
     pub(super) fn create(folder: &Arc<DataFolder>, store: &StoreOptions, cache: &Cache) -> Result<Self, StoreError> {
         let path = folder.creating();
-        data_folder::remove_folder(&path)?;
+        durable_files::remove_folder(&path)?;
         let db = open_database(&path, store, cache)?;
         let mut batch = rocksdb::WriteBatch::default();
         let meta = handle(&db, Family::Meta);
@@ -268,29 +269,4 @@ fn unopened(error: rocksdb::Error) -> StoreError {
 pub(super) fn open_read_only(path: &Path, store: &StoreOptions, cache: &Cache) -> Result<Database, StoreError> {
     let families = options::families(store, cache);
     Database::open_cf_descriptors_read_only(&options::database(store)?, path, families, false).map_err(engine)
-}
-
-// The engine's database: its column families, its single records and its errors.
-
-/// No column family is created or dropped after opening, so their handles need no lock.
-pub(super) type Database = DBWithThreadMode<SingleThreaded>;
-
-/// Converts an error of the engine.
-pub(super) fn engine(error: rocksdb::Error) -> StoreError {
-    match error.kind() {
-        ErrorKind::Corruption => StoreError::Corrupt { place: "the database files", what: error.into_string() },
-        // Only reads from memory are ever incomplete: see `Reach::Memory`.
-        ErrorKind::Incomplete => StoreError::NotInMemory,
-        _ => StoreError::Engine(error.into_string()),
-    }
-}
-
-/// The handle of a column family.
-pub(super) fn handle(db: &Database, family: Family) -> &ColumnFamily {
-    db.cf_handle(family.name()).expect("every column family is created on opening")
-}
-
-/// Reads a single record.
-pub(super) fn read_meta(db: &Database, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
-    db.get_cf(handle(db, Family::Meta), record.key()).map_err(engine)
 }

@@ -13,7 +13,8 @@ use quorate_core::model::StoreId;
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::{KeyValueVisitor, StoreError};
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::options::Family;
 
 const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];

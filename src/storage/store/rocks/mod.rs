@@ -7,6 +7,8 @@ mod checkpoint_install;
 mod checkpoint_verification;
 mod compaction;
 mod data_folder;
+mod database;
+mod durable_files;
 mod expiration_index;
 #[cfg(test)]
 mod fuzz;
@@ -18,6 +20,7 @@ mod keys;
 mod mvcc;
 mod openfga_models;
 mod options;
+mod pins;
 mod schema_releases;
 mod shared_iterator;
 mod store;

@@ -7,7 +7,7 @@ use quorate_core::model::{Counter, Qualifiers, Revision, StoreId, TupleKey};
 use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions, ReadTier};
 
 use super::super::{ScanOrder, StorageTier, StoreError, TupleVersion, codec};
-use super::instance::{Database, engine, handle};
+use super::database::{Database, engine, handle};
 use super::keys::{self, Prefix, TupleNames};
 use super::options::Family;
 use super::values;

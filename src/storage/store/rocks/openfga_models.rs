@@ -11,7 +11,8 @@ use quorate_core::model::{ModelUlid, Revision, StoreId};
 use rocksdb::WriteBatch;
 
 use super::super::StoreError;
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::keys::{self, Prefix};
 use super::mvcc::{self, SeekRange};
 use super::options::Family;

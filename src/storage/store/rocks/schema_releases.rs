@@ -15,7 +15,7 @@ use quorate_core::model::{Revision, SchemaReleases, StoreId};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::{StoreError, StoredSchema, codec};
-use super::instance::{Database, engine, handle};
+use super::database::{Database, engine, handle};
 use super::options::Family;
 use super::values::{self, SchemaValue};
 

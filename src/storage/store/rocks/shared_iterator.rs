@@ -6,7 +6,7 @@
 use quorate_core::model::{Revision, StoreId, TupleKey};
 
 use super::super::{ScanOrder, StorageTier, StoreError};
-use super::instance::Database;
+use super::database::Database;
 use super::keys::{self, Prefix};
 use super::mvcc::{self, LATEST, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
 

@@ -16,7 +16,8 @@ use super::super::{
 };
 use super::batch::{RocksBatch, meta_record};
 use super::data_folder::{DataFolder, GenerationId};
-use super::instance::{DatabaseInstance, engine, read_meta};
+use super::database::{engine, read_meta};
+use super::instance::DatabaseInstance;
 use super::options::{Family, StoreOptions};
 use super::view::RocksView;
 use super::{changelog, checkpoint, expiration_index, key_values, store_catalog, write_times};

@@ -24,7 +24,8 @@ use quorate_core::model::{Language, Revision, StoreId, StoreName, StoreRecord, S
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::StoreError;
-use super::instance::{DatabaseInstance, engine};
+use super::database::engine;
+use super::instance::DatabaseInstance;
 use super::keys::Prefix;
 use super::options::Family;
 use super::{key_values, openfga_models, schema_releases, values};

@@ -1,4 +1,4 @@
-//! Reading at one revision.
+//! Reading at one revision: tuples by key, by filter and in order, and the schema.
 //!
 //! A view holds no snapshot of the engine, and needs none. Three facts make it stable:
 //! 1. It is made for a revision `r` ≤ applied, and applied is published only after the batch that reached it is
@@ -24,11 +24,11 @@ use super::super::{
     Models, ReadView, RequestRecord, ScanOrder, StorageTier, StoreError, StoredSchema, SubjectRow, TupleReader,
     TupleRow, TupleVersion, ViewMetadata,
 };
-use super::gc::Pin;
 use super::instance::DatabaseInstance;
 use super::keys::{Prefix, TupleNames};
 use super::mvcc::{ScanEnd, SeekRange, Visit};
 use super::options::Family;
+use super::pins::Pin;
 use super::shared_iterator::SharedIterator;
 use super::{idempotency, keys, mvcc, schema_releases, values, write_times};
 

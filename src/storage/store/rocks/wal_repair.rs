@@ -13,7 +13,8 @@ use std::path::Path;
 use quorate_runtime::log_warn;
 
 use super::super::StoreError;
-use super::data_folder::{self, failed};
+use super::data_folder;
+use super::durable_files::failed;
 
 /// The unit in which the engine reads the file. A record that does not fit into the rest of a block is split.
 const BLOCK: usize = 32 << 10;
@@ -25,7 +26,7 @@ pub(super) fn end_at_holes(database: &Path) -> Result<(), StoreError> {
     if !database.exists() {
         return Ok(());
     }
-    for name in data_folder::names(database)?.iter().filter(|name| name.ends_with(".log")) {
+    for name in durable_files::names(database)?.iter().filter(|name| name.ends_with(".log")) {
         let path = database.join(name);
         let Some(at) = File::open(&path).and_then(hole).map_err(failed("read", &path))? else { continue };
         log_warn!(file = %path.display(), at, "a write-ahead log ends where a power cut interrupted it");

@@ -24,7 +24,8 @@ use quorate_core::model::{Qualifiers, Revision, StoreId, TimestampMs, TupleKey, 
 use rocksdb::WriteBatch;
 
 use super::super::{ChangeRecord, ExpiredChanges, ScanOrder, StoreError, codec};
-use super::instance::{DatabaseInstance, engine, read_meta};
+use super::database::{engine, read_meta};
+use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord, Prefix};
 use super::options::Family;
 use super::{key_values, values};
@@ -42,7 +43,7 @@ pub(super) fn keep(generation: &DatabaseInstance, batch: &mut WriteBatch, oldest
 }
 
 /// The last revision whose time is unknown, if times are kept.
-pub(super) fn unknown_through(db: &super::instance::Database) -> Result<Option<Revision>, StoreError> {
+pub(super) fn unknown_through(db: &super::database::Database) -> Result<Option<Revision>, StoreError> {
     read_meta(db, MetaRecord::WriteTimes)?.map(|record| values::decode_revision(&record)).transpose()
 }
 

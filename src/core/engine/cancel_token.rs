@@ -1,0 +1,38 @@
+//! Who waits for an answer, and whether anyone still does: work that nobody waits for is stopped.
+//!
+//! The only place in the engine that reads a clock. It never affects what an answer is, only whether there is one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+/// Someone who waits for an answer. Clones stand for the same one. The default waits for ever.
+#[derive(Debug, Clone, Default)]
+pub struct CancelToken(Option<CancelState>);
+
+#[derive(Debug, Clone)]
+struct CancelState {
+    until: Instant,
+    gone: Arc<AtomicBool>,
+}
+
+impl CancelToken {
+    /// Waits until `deadline`, or until [`CancelToken::leave`] is called.
+    #[must_use]
+    pub fn until(deadline: Instant) -> Self {
+        Self(Some(CancelState { until: deadline, gone: Arc::default() }))
+    }
+
+    /// Stops waiting.
+    pub fn leave(&self) {
+        if let Some(wait) = &self.0 {
+            wait.gone.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether it still waits.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        self.0.as_ref().is_none_or(|wait| !wait.gone.load(Ordering::Relaxed) && Instant::now() < wait.until)
+    }
+}

@@ -1,0 +1,27 @@
+//! The tree that the expansion of a permission gives.
+
+use crate::model::{ObjectRef, RelationName, SubjectRef};
+
+/// A node, which describes a relation or permission on an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExpandedTree {
+    /// The object.
+    pub object: ObjectRef,
+    /// The relation or permission.
+    pub relation: RelationName,
+    /// The content.
+    pub body: ExpandedBody,
+}
+
+/// The content of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExpandedBody {
+    /// Any of these.
+    Union(Vec<ExpandedTree>),
+    /// All of these.
+    Intersection(Vec<ExpandedTree>),
+    /// The first without the others.
+    Exclusion(Vec<ExpandedTree>),
+    /// These subjects, in the order of the store.
+    Subjects(Vec<SubjectRef>),
+}

@@ -1,0 +1,30 @@
+//! Numbers that stand for the names of a schema, and the kinds of subjects that they make.
+
+/// A type of the schema.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(in crate::engine) struct TypeId(pub(super) u32);
+
+/// A relation or permission of a type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(in crate::engine) struct MemberId(pub(super) u32);
+
+/// The kind of subject that a check asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in crate::engine) enum SubjectKind {
+    /// An object of a type.
+    Object(TypeId),
+    /// The members of a relation or permission.
+    Userset(MemberId),
+}
+
+impl TypeId {
+    pub(super) fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+impl MemberId {
+    pub(super) fn index(self) -> usize {
+        self.0 as usize
+    }
+}

@@ -1,0 +1,26 @@
+//! What applying a command knows besides the command and the state: its index, time, author and feature level.
+
+use super::SourceTable;
+use crate::FeatureLevel;
+use quorate_core::model::{Author, Revision, TimestampMs};
+
+/// The context of a command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CommandContext<'a> {
+    /// The index of its entry.
+    pub(super) at: Revision,
+    /// The cluster's time, which decides what has expired.
+    pub(super) now: TimestampMs,
+    /// The same, if the command's store keeps the times of writes.
+    pub(super) write_time: Option<TimestampMs>,
+    /// Who asked for it, from the feature level that keeps this.
+    pub(super) author: Option<&'a Author>,
+    /// Its operation id.
+    pub(super) op_id: u128,
+    /// The feature level before it.
+    pub(super) level: FeatureLevel,
+    /// The term of the leader that appended it.
+    pub(super) term: u64,
+    /// The relations that sources owned before it.
+    pub(super) sources: &'a SourceTable,
+}

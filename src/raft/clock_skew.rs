@@ -1,0 +1,76 @@
+//! Notices that the wall clock of this node differs from those of the other members. Relationships expire by it, and
+//! certificates are checked by it, so a wrong one denies access on this node alone.
+
+use crate::replica::Replica;
+use std::fmt;
+
+/// Clocks may differ by this much, in milliseconds. Synchronised ones differ by far less.
+const MAX_SKEW_MS: i64 = 10_000;
+
+/// How far this node's clock is ahead of those of most others, in milliseconds; negative if it is behind them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ClockSkew(i64);
+
+impl fmt::Display for ClockSkew {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.0.unsigned_abs() / 1_000;
+        let direction = if self.0 > 0 { "ahead of" } else { "behind" };
+        write!(
+            f,
+            "the clock of this machine is {seconds} s {direction} those of most other nodes: synchronise it (NTP), since \
+             expiration and certificates depend on it"
+        )
+    }
+}
+
+/// Compares this node's clock with those of the others, given how far each is ahead. This clock is wrong if more than half of them say so.
+/// Of two nodes, both say it: nobody knows whose clock is right.
+fn find_skew(mut others: Vec<i64>) -> Option<ClockSkew> {
+    others.sort_unstable();
+    // More than half of the others are ahead by at least the first number, and by at most the second.
+    let least = *others.get(others.len().checked_sub(1)? / 2)?;
+    let max_count = *others.get(others.len() / 2)?;
+    if least > MAX_SKEW_MS {
+        return Some(ClockSkew(-least));
+    }
+    (max_count < -MAX_SKEW_MS).then_some(ClockSkew(-max_count))
+}
+
+impl Replica {
+    /// Whether the clock of this node is wrong, as far as the others have answered.
+    pub(crate) fn wrong_clock(&self) -> Option<ClockSkew> {
+        find_skew(self.peers().clocks_ahead())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_is_wrong_if_most_others_say_so() {
+        const HOUR: i64 = 3_600_000;
+        for (others, expected) in [
+            (&[MAX_SKEW_MS][..], None),
+            (&[], None),
+            (&[HOUR], Some(-HOUR)),
+            (&[-HOUR], Some(HOUR)),
+            (&[0, HOUR], None),
+            (&[0, -HOUR], None),
+            (&[-HOUR, HOUR], None),
+            (&[HOUR + 5, HOUR], Some(-HOUR)),
+            (&[-HOUR - 5, -HOUR], Some(HOUR)),
+            (&[HOUR, 0, HOUR], Some(-HOUR)),
+            (&[-HOUR, 0, -HOUR, 0], None),
+            (&[-HOUR, 0, -HOUR, -HOUR], Some(HOUR)),
+        ] {
+            assert_eq!(find_skew(others.to_vec()), expected.map(ClockSkew), "{others:?}");
+        }
+    }
+
+    #[test]
+    fn it_says_in_which_direction() {
+        assert!(ClockSkew(61_000).to_string().contains("is 61 s ahead of those"));
+        assert!(ClockSkew(-61_000).to_string().contains("is 61 s behind those"));
+    }
+}

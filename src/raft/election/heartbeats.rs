@@ -1,0 +1,24 @@
+//! The leader's heartbeats.
+//!
+//! openraft could send them by itself, but waits for an answer only until the next one: at the pace that lets nearby
+//! members notice quickly that their leader is gone, no node could lead distant ones. So they are sent from here, at
+//! that pace, and openraft has a separate limit for answers ([`answer_limit`]). It sends one at a time to each member, and
+//! combines those that become due meanwhile into one when the answer arrives.
+
+use crate::leader::LeaderWatch;
+use crate::state_machine::Raft;
+use std::time::Duration;
+
+/// Sends a heartbeat every `interval` while this node leads others, for as long as the replica lives.
+pub(crate) async fn send_heartbeats(raft: Raft, mut leader: LeaderWatch, interval: Duration) {
+    loop {
+        if leader.leads_others() {
+            if raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(interval).await;
+        } else if !leader.changed().await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Messages between nodes about enforcement points. Variants are appended.
+
+use crate::network::Rejection;
+use quorate_core::model::{Revision, StoreId};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A request from one node to another.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum PointRequest {
+    /// To the leader: grant leases for these points. The answer is [`RenewalResults`].
+    Renew(Vec<Renewal>),
+    /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `timeout`,
+    /// is [`MissingPoints`].
+    Await {
+        /// The store of the points.
+        store: StoreId,
+        /// The entry of the write.
+        at: Revision,
+        /// The time limit for the answer.
+        timeout: Duration,
+    },
+    /// To any node: report what its points confirm. It informs them of the revisions that writes wait for, and gives
+    /// them a moment to confirm. The answer is [`Confirmations`].
+    Confirm(Vec<(StoreId, Revision)>),
+    /// To the leader: report what it knows of the points of a store. The answer is [`PointStates`].
+    Survey(StoreId),
+    /// To the leader: stop renewing the lease of a point, and fence the point once the lease has ended. The answer is
+    /// [`LeaseRemainder`].
+    End {
+        /// The store of the point.
+        store: StoreId,
+        /// The instance number of the point.
+        instance: u64,
+    },
+    /// To any node, from [`FeatureLevel::SUSPENSIONS`](crate::FeatureLevel::SUSPENSIONS) on: wait until it has
+    /// applied an entry. The answer says whether it has.
+    Applied {
+        /// The entry.
+        at: Revision,
+        /// The time limit for the answer.
+        timeout: Duration,
+    },
+}
+
+/// A point's request for a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    /// The instance number of the point.
+    pub(crate) instance: u64,
+    /// The entry that registered it, as far as the point knows.
+    pub(crate) registered_at: Revision,
+    /// The point no longer answers from any state before this index.
+    pub(crate) confirmed: u64,
+}
+
+/// The result of a renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RenewalResult {
+    /// The lease is granted, and counts from when the renewal was sent.
+    Granted,
+    /// The point is no longer registered.
+    GivenUp,
+    /// The lease could not be granted now; a later renewal may succeed.
+    NotNow,
+}
+
+/// One result for each renewal.
+pub(crate) type RenewalResults = Result<Vec<RenewalResult>, Rejection>;
+/// The points that may still allow something without the write.
+pub(crate) type MissingPoints = Result<Vec<u64>, Rejection>;
+/// The remaining time of the lease; zero once the point was fenced.
+pub(crate) type LeaseRemainder = Result<Duration, Rejection>;
+/// What the leader knows of each point.
+pub(crate) type PointStates = Result<Vec<(u64, PointState)>, Rejection>;
+
+/// What the points of one node confirm.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Confirmations {
+    /// Each point with its confirmed index: it no longer answers from any earlier state.
+    pub(crate) points: Vec<(u64, u64)>,
+    /// Whether no further confirmations are expected.
+    pub(crate) complete: bool,
+}
+
+/// What the leader knows of a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PointState {
+    /// The last index that it confirmed.
+    pub confirmed: u64,
+    /// The remaining time of its lease.
+    pub lease_left: Duration,
+    /// The node that it is connected to; 0 if unknown.
+    pub node: u64,
+}

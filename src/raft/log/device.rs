@@ -1,0 +1,129 @@
+//! The storage under the log: keys and values in key order, written in memory first and durable after a sync.
+//!
+//! The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
+//! unsynced data in a crash.
+
+use super::keys::Record;
+use crate::codec::CodecError;
+use std::fmt::Debug;
+use std::io;
+use std::ops::ControlFlow;
+
+/// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
+pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Receives the key and the value of an entry.
+pub type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
+/// The keyspaces of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogSpace {
+    /// The entries, by index.
+    Entries,
+    /// The single records.
+    Records,
+}
+
+/// One change to a device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogChange {
+    /// Writes a value.
+    Put {
+        /// The keyspace.
+        space: LogSpace,
+        /// The key.
+        key: Vec<u8>,
+        /// The value.
+        value: Vec<u8>,
+    },
+    /// Removes the entries with keys in `from..end`.
+    RemoveEntries {
+        /// The first key.
+        from: Vec<u8>,
+        /// The key after the last one.
+        end: Vec<u8>,
+    },
+}
+
+/// Keys and values in key order.
+///
+/// Invariant: a crash leaves a prefix of the writes in the order in which they were made, each whole or not at all, and
+/// at least those that the last completed sync covered.
+pub trait LogDevice: Send + Sync + 'static {
+    /// Makes all changes at once. They can be read on return, but a crash may undo them until a sync has completed.
+    fn write(&self, changes: Vec<LogChange>) -> io::Result<()>;
+
+    /// Calls `done` after a sync that covers everything written so far. Callbacks run in the order of the calls.
+    fn sync(&self, done: Completion);
+
+    /// The value of a key.
+    fn get(&self, space: LogSpace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+
+    /// Frees the space of the entries below `end`, which were all removed and are no longer needed, when there is time.
+    /// Readable data does not change.
+    fn trim(&self, end: &[u8]) {
+        let _ = end;
+    }
+
+    /// Visits the entries with keys in `from..end` in order, until `visit` breaks.
+    fn scan(&self, from: &[u8], end: &[u8], visit: EntryVisitor<'_>) -> io::Result<()>;
+
+    /// The index after the last entry that a sync is known to have covered before this device was opened, if known. An
+    /// entry missing below it was lost; from there on, a crash may have removed entries legitimately.
+    fn synced_end(&self) -> Option<u64> {
+        None
+    }
+
+    /// The value of the last entry with a key in `from..end`.
+    fn last(&self, from: &[u8], end: &[u8]) -> io::Result<Option<Vec<u8>>>;
+}
+
+// Opens a log; defines its handle and its identity record.
+
+/// Why the log could not be opened or read.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// RocksDB failed.
+    #[error("{}", engine_problem(.0))]
+    Engine(#[from] rocksdb::Error),
+    /// The device failed.
+    #[error("log database: {0}")]
+    Device(#[from] io::Error),
+    /// A record does not decode.
+    #[error("the log is damaged: {what}: {source}")]
+    Record {
+        /// The name of the record.
+        what: &'static str,
+        /// The error.
+        source: CodecError,
+    },
+    /// The end of the log is missing.
+    #[error(
+        "the log is damaged: it ends at write {found}, but the disk had reported everything up to {synced} as written. This \
+         node cannot continue; move its data folder away, and join as a new node with an empty one"
+    )]
+    Lost {
+        /// The engine's number of the last write found.
+        found: u64,
+        /// The engine's number of the last synced write.
+        synced: u64,
+    },
+    /// Entries are missing in the middle.
+    #[error(
+        "the log is damaged: it has a hole before entry {index}, so the disk lost data that it had reported as written. This \
+         node cannot continue; move its data folder away, and join as a new node with an empty one"
+    )]
+    Hole {
+        /// The first entry after the gap.
+        index: u64,
+    },
+    /// The flush thread did not start.
+    #[error("log flush thread: {0}")]
+    Thread(io::Error),
+}
+
+/// What an error of the engine means for the log.
+fn engine_problem(error: &rocksdb::Error) -> String {
+    let is_damage = error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file");
+    if is_damage { format!("the log is damaged: {error}") } else { format!("log database: {error}") }
+}

@@ -1,0 +1,94 @@
+//! Tests of the connections to other nodes.
+
+use std::collections::HashMap;
+
+use futures::FutureExt as _;
+use tonic::transport::Endpoint;
+use tonic_types::{ErrorDetails, StatusExt as _};
+
+use super::*;
+
+#[test]
+fn a_refusal_says_of_which_kind_it_is() {
+    let said = |code| CallError::of_status("a:1".to_owned(), &Status::new(code, "why"));
+    let address = "a:1".to_owned();
+    let reason = "why".to_owned();
+    let refused = CallError::Refused { address: address.clone(), reason: reason.clone() };
+    let not_understood = CallError::NotUnderstood { address: address.clone(), reason: reason.clone() };
+    let lost = CallError::Lost { address, reason: reason.clone() };
+    for (code, expected, is_refusal) in [
+        (Code::FailedPrecondition, &refused, true),
+        (Code::OutOfRange, &refused, true),
+        (Code::Unimplemented, &not_understood, true),
+        (Code::InvalidArgument, &not_understood, true),
+        (Code::AlreadyExists, &CallError::AddressTaken { reason }, true),
+        (Code::Unavailable, &lost, false),
+        (Code::Unknown, &lost, false),
+    ] {
+        let found = said(code);
+        assert_eq!((&found, found.is_refusal()), (expected, is_refusal), "{code:?}");
+    }
+}
+
+#[test]
+fn what_stands_between_two_nodes_removes_none() {
+    let said = |status: &Status| CallError::of_status("a:1".to_owned(), status);
+    let removal = NodeRemoval::new(0xfeed, 3);
+    assert_eq!(said(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
+    let who = [("lineage", "feed"), ("node_id", "3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let forbidden = ErrorDetails::with_error_info("FORBIDDEN", "proxy", HashMap::from(who));
+    let proof = removal.to_status().details().to_vec();
+    for status in [
+        Status::permission_denied("node 3 was removed from the cluster"),
+        Status::with_details(Code::PermissionDenied, "", b"\xff\x01nonsense".to_vec().into()),
+        Status::with_details(Code::Unavailable, "", proof.into()),
+        Status::with_error_details(Code::PermissionDenied, "", forbidden),
+    ] {
+        assert!(matches!(said(&status), CallError::Lost { .. }), "{status:?}");
+    }
+}
+
+fn line(interrupted: bool) -> PeerConnection {
+    let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+    PeerConnection::new(TrafficClass::Control, (channel, Sockets::default()), interrupted)
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_ends_a_connection_and_a_late_answer_does_not() {
+    let line = line(false);
+    let almost = MAX_SILENCE - Duration::from_millis(1);
+    assert!(!line.is_silent(), "nothing was asked");
+    line.asked();
+    tokio::time::advance(almost).await;
+    line.asked();
+    assert!(!line.is_silent());
+    line.ended(true);
+    tokio::time::advance(MAX_SILENCE).await;
+    assert!(!line.is_silent(), "nothing was asked since the answer");
+    line.asked();
+    tokio::time::advance(almost).await;
+    line.asked();
+    tokio::time::advance(Duration::from_millis(1)).await;
+    assert!(line.is_silent(), "the first of the questions counts");
+}
+
+#[tokio::test]
+async fn the_first_answer_after_an_interruption_is_told_apart() {
+    let fresh = line(false);
+    assert!(!fresh.ended(true));
+    assert!(!fresh.ended(false) && fresh.ended(true) && !fresh.ended(true));
+    let replaced = line(true);
+    assert!(replaced.ended(true) && !replaced.ended(true));
+}
+
+#[test]
+fn it_is_closed_when_the_last_socket_is() {
+    let sockets = Sockets::default();
+    assert!(sockets.closed().now_or_never().is_some(), "there was none yet");
+    let first = sockets.opened(());
+    let second = sockets.opened(());
+    drop(first);
+    assert!(sockets.closed().now_or_never().is_none());
+    drop(second);
+    assert!(sockets.closed().now_or_never().is_some());
+}

@@ -1,0 +1,71 @@
+//! The wall clocks of the members: each node sends its time with every message and every reply.
+//!
+//! These times are not exact, and must not be used where that matters: an answer is as old as the message that it
+//! answers.
+
+use parking_lot::Mutex;
+use quorate_core::model::TimestampMs;
+use quorate_runtime::clock::{WallClock, monotonic};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+/// How long a reported time is used, counted from the message that it answers. A leader hears from each member several
+/// times a second.
+const CURRENT: Duration = Duration::from_secs(10);
+
+/// The clock of this node, and the last reported times of the others.
+#[derive(Default)]
+pub(crate) struct PeerClocks {
+    own: OnceLock<Arc<dyn WallClock>>,
+    heard: Mutex<BTreeMap<u64, (Instant, TimestampMs)>>,
+}
+
+impl PeerClocks {
+    /// Sets the clock whose time this node reports. Only the first call counts.
+    pub(crate) fn set_clock(&self, clock: Arc<dyn WallClock>) {
+        let _ = self.own.set(clock);
+    }
+
+    /// The time that this node reports; 0 for none.
+    pub(crate) fn reported_time(&self) -> u64 {
+        self.own.get().map_or(0, |clock| clock.now().0)
+    }
+
+    /// Records the time that `node_id` reported in answer to a message sent at `asked`.
+    pub(crate) fn record_answer(&self, node_id: u64, asked: Instant, said: u64) {
+        let now = monotonic();
+        let mut heard = self.heard.lock();
+        // This bounds their number by the number of nodes contacted within that time.
+        heard.retain(|_, (asked, _)| now.saturating_duration_since(*asked) < CURRENT);
+        if said > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
+            heard.insert(node_id, (asked, TimestampMs(said)));
+        }
+    }
+
+    /// The recently reported times of the others.
+    pub(crate) fn heard(&self) -> BTreeMap<u64, TimestampMs> {
+        let now = monotonic();
+        let heard = self.heard.lock();
+        let current = heard.iter().filter(|(_, (asked, _))| now.saturating_duration_since(*asked) < CURRENT);
+        current.map(|(node_id, (_, said))| (*node_id, *said)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_answer_counts_until_it_is_old() {
+        let clocks = PeerClocks::default();
+        let now = monotonic();
+        let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the machine has run for so long");
+        for (node_id, asked, said) in [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
+        {
+            clocks.record_answer(node_id, asked, said);
+        }
+        assert_eq!(clocks.heard(), BTreeMap::from([(1, TimestampMs(500)), (4, TimestampMs(7))]));
+        assert_eq!(clocks.reported_time(), 0, "nobody has said which clock is this node's");
+    }
+}

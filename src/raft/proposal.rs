@@ -1,0 +1,70 @@
+//! The interface for the services: propose a command, and learn where it was applied and with which outcome.
+
+use crate::{CommandBody, Outcome};
+use futures::future::BoxFuture;
+use quorate_core::model::{Effect, Error, ErrorCode, Revision};
+use serde::{Deserialize, Serialize};
+use std::time::Instant;
+
+/// The result of an entry that was committed and applied. The same on every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applied {
+    /// The log index of its effect: the zookie of the write. For a repetition, the index of the first request's effect.
+    pub revision: Revision,
+    /// Its outcome.
+    pub outcome: Outcome,
+    /// Whether it repeats a request that already took effect, and so changed nothing.
+    pub repeated: bool,
+}
+
+impl Applied {
+    /// The result of an entry that repeats no earlier request.
+    #[must_use]
+    pub fn first(revision: Revision, outcome: Outcome) -> Self {
+        Self { revision, outcome, repeated: false }
+    }
+}
+
+/// Why a proposal has no outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ProposeError {
+    /// The command certainly did not enter the log. Trying again is safe.
+    #[error("nothing was written: {0}")]
+    NotProposed(String),
+    /// The command may or may not take effect.
+    #[error("the outcome of the write is unknown: {0}")]
+    Unknown(String),
+    /// Too many proposals are waiting. The command certainly did not enter the log.
+    #[error("nothing was written: too many writes are waiting; slow down and try again")]
+    Overloaded,
+    /// The command is larger than a log entry may be. It certainly did not enter the log.
+    #[error(
+        "nothing was written: the request needs {bytes} bytes in the log, but the limit is {limit}; split it (for a \
+         schema, remove fewer definitions and relations at once)"
+    )]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+        /// The limit.
+        limit: usize,
+    },
+}
+
+impl From<ProposeError> for Error {
+    fn from(error: ProposeError) -> Self {
+        let code = match &error {
+            ProposeError::NotProposed(_) => ErrorCode::Unavailable,
+            ProposeError::Unknown(_) => ErrorCode::OutcomeUnknown,
+            ProposeError::Overloaded => ErrorCode::ResourceExhausted,
+            ProposeError::TooLarge { .. } => ErrorCode::InvalidArgument,
+        };
+        let effect = if code == ErrorCode::OutcomeUnknown { Effect::Unknown } else { Effect::None };
+        Self::new(code, error.to_string()).with_effect(effect)
+    }
+}
+
+/// Replicates commands. On a node that does not lead, the proposal is forwarded.
+pub trait Propose: Send + Sync {
+    /// Proposes `body` and waits until the leader has committed and applied it.
+    fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>>;
+}

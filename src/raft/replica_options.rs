@@ -1,0 +1,50 @@
+//! What a replica needs to know of its node.
+
+use crate::history_retention::HistoryOptions;
+use crate::network::Announcement;
+use quorate_storage::store::StoreOptions;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A node's cluster, and its id there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeIdentity {
+    /// The cluster's lineage.
+    pub lineage: u64,
+    /// The node's id in it, never used before and never again.
+    pub node_id: u64,
+}
+
+impl NodeIdentity {
+    /// The id of the node that a cluster begins with.
+    pub const FIRST_NODE_ID: u64 = 1;
+}
+
+/// What a replica needs to know of its node.
+#[derive(Debug, Clone)]
+pub struct ReplicaOptions {
+    /// The data folder.
+    pub dir: PathBuf,
+    /// The cluster and node that the data belongs to.
+    pub membership: NodeIdentity,
+    /// Interval of the leader's heartbeats.
+    pub heartbeat: Duration,
+    /// Shortest and longest silence of the leader before a follower stands for election.
+    pub election_timeout: (Duration, Duration),
+    /// Log entries after which a snapshot is made.
+    pub snapshot_after_entries: u64,
+    /// Log entries kept behind a snapshot for followers that are a little late.
+    pub keep_entries: u64,
+    /// The disk budget of the log, in bytes, while more is kept for members that catch up.
+    pub keep_log_bytes: u64,
+    /// The maximum number of concurrent writes.
+    pub waiting_writes: usize,
+    /// How much history is kept.
+    pub history: HistoryOptions,
+    /// The state store's options.
+    pub store: StoreOptions,
+    /// Memory for the graph in front of the store; 0 for none.
+    pub graph_bytes: usize,
+    /// The announcement of this node.
+    pub announcement: Announcement,
+}

@@ -1,0 +1,68 @@
+//! The files of one snapshot.
+//!
+//! A folder that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
+
+use quorate_runtime::log_warn;
+use quorate_storage::store::FileEntry;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A snapshot's folder and its list of files. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct SnapshotFiles {
+    folder: Arc<Folder>,
+    pub(super) files: Arc<[FileEntry]>,
+}
+
+#[derive(Debug)]
+struct Folder {
+    path: PathBuf,
+    obsolete: AtomicBool,
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if self.obsolete.load(Ordering::Acquire)
+            && let Err(error) = fs::remove_dir_all(&self.path)
+        {
+            log_warn!(path = %self.path.display(), %error, "an old snapshot could not be removed");
+        }
+    }
+}
+
+impl SnapshotFiles {
+    /// Creates the handle of a folder that is removed with its last user, until [`SnapshotFiles::keep`] is called.
+    pub(super) fn new(path: PathBuf, files: Vec<FileEntry>) -> Self {
+        let folder = Folder { path, obsolete: AtomicBool::new(true) };
+        Self { folder: Arc::new(folder), files: files.into() }
+    }
+
+    /// No files at all.
+    pub(crate) fn none() -> Self {
+        let files = Self::new(PathBuf::new(), Vec::new());
+        files.keep();
+        files
+    }
+
+    /// Keeps the folder after its last user.
+    pub(super) fn keep(&self) {
+        self.folder.obsolete.store(false, Ordering::Release);
+    }
+
+    /// The folder of the files.
+    pub(crate) fn path(&self) -> &Path {
+        &self.folder.path
+    }
+
+    /// The files, in sending order.
+    pub(crate) fn list(&self) -> &[FileEntry] {
+        &self.files
+    }
+
+    /// Removes the folder once nobody uses it any more.
+    pub(super) fn retire(&self) {
+        self.folder.obsolete.store(true, Ordering::Release);
+    }
+}

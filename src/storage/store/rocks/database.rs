@@ -1,0 +1,29 @@
+//! The engine's database: its column families, its single records and its errors.
+
+use super::super::StoreError;
+use super::keys::MetaRecord;
+use super::options::Family;
+use rocksdb::{ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};
+
+/// No column family is created or dropped after opening, so their handles need no lock.
+pub(super) type Database = DBWithThreadMode<SingleThreaded>;
+
+/// Converts an error of the engine.
+pub(super) fn engine(error: rocksdb::Error) -> StoreError {
+    match error.kind() {
+        ErrorKind::Corruption => StoreError::Corrupt { place: "the database files", what: error.into_string() },
+        // Only reads from memory are ever incomplete: see `Reach::Memory`.
+        ErrorKind::Incomplete => StoreError::NotInMemory,
+        _ => StoreError::Engine(error.into_string()),
+    }
+}
+
+/// The handle of a column family.
+pub(super) fn handle(db: &Database, family: Family) -> &ColumnFamily {
+    db.cf_handle(family.name()).expect("every column family is created on opening")
+}
+
+/// Reads a single record.
+pub(super) fn read_meta(db: &Database, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
+    db.get_cf(handle(db, Family::Meta), record.key()).map_err(engine)
+}
