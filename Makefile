@@ -1,4 +1,4 @@
-# The commands of the project. Start with `make run`; CI runs `make test`, and then `make test-slow`.
+# The commands of the project. Start with `make run`, or `make help`; CI runs `make test`, and then `make test-slow`.
 
 # The build folder of cargo; set it in the environment to use another one.
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
@@ -57,12 +57,15 @@ BINARIES = cargo build --locked --workspace --bins --test tidy
 API_TESTS = api_errors:: api_keys:: authzen:: conformance:: delete_by_filter:: first_steps:: openfga:: openfga_command:: \
 	read_after_write:: serve_testing:: validate:: zookies::
 
-# Cargo keeps to itself what build scripts of dependencies warn of; this one costs a quarter of an hour, so it is shown.
+# The tests that need SpiceDB's case files.
+CONFORMANCE_TESTS = the_conformance_schemas_are_read cases_of_other_projects_hold files_of_another_project_hold
+
+# Cargo keeps to itself what the compiler script `build/rocksdb/c++` warns of; this warning costs a quarter of an hour, so it is shown.
 SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs -r \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
 .NOTPARALLEL:
-.PHONY: run build dist test test-format test-lint test-build test-units test-api test-clusters test-sim test-clients test-console
+.PHONY: help run build dist test test-format test-lint test-build test-units test-api test-conformance test-clusters test-sim test-clients test-console
 .PHONY: test-migrate test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
 .PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
@@ -73,6 +76,11 @@ run: packages
 	cargo build --profile quick --locked
 	$(SLOW)
 	@exec "$(CARGO_TARGET_DIR)/quick/quorate" dev $(ARGS)
+
+## help: list these targets
+help:
+	@awk '/^## [a-z-]+: / { name = $$2; sub(/:$$/, "", name); sub(/^## [a-z-]+: /, ""); printf "%-21s %s\n", name, $$0; next } \
+		/^## / { printf "%-21s %s\n", "", substr($$0, 4) }' $(MAKEFILE_LIST)
 
 ## build: the optimised program, which takes longer to compile and serves more requests
 build: packages
@@ -85,7 +93,7 @@ dist: packages-dist build
 
 ## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@.ci/parts test-format test-python test-build test-units test-api test-clients
+	@.ci/parts test-format test-python test-build test-units test-api test-conformance test-clients
 
 ## test-slow: what mostly waits, and seldom finds something after a small change: clusters under faults, edges and connectors, the
 ## simulation, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
@@ -120,6 +128,14 @@ test-units: packages-test
 
 test-api: packages-test
 	cargo test --locked --workspace --test integration -- $(API_TESTS)
+
+## test-conformance: SpiceDB's own case files, from the folder QUORATE_CONFORMANCE_DIR; without it, these tests stay ignored
+test-conformance: packages-test
+ifdef QUORATE_CONFORMANCE_DIR
+	cargo test --locked --workspace --lib --test integration -- --ignored $(CONFORMANCE_TESTS)
+else
+	@echo "ignored: the tests with SpiceDB's case files; docs/contributing.md says how to get these"
+endif
 
 test-clusters: packages-test
 	cargo test --locked --workspace --test integration -- $(addprefix --skip ,$(API_TESTS))

@@ -3,6 +3,8 @@
 //!
 //! Must not know the product: it reads the sources as text.
 
+#[path = "tidy/crates.rs"]
+mod crates;
 #[path = "tidy/layers.rs"]
 mod layers;
 #[path = "tidy/lexer.rs"]
@@ -26,10 +28,9 @@ struct Confined {
     places: &'static [&'static str],
 }
 
-const CONFINED: [Confined; 3] = [
-    Confined { name: "bincode", places: &["src/server/raft/codec.rs", "src/server/store/codec.rs"] },
+const CONFINED: [Confined; 2] = [
+    Confined { name: "bincode", places: &["src/raft/codec.rs", "src/storage/store/codec.rs"] },
     Confined { name: "krafka", places: &["src/connect/kafka/broker.rs"] },
-    Confined { name: "openraft", places: &["src/server/raft/"] },
 ];
 
 /// Words that mark unfinished work. Written in two halves, so that this file does not contain them.
@@ -86,10 +87,10 @@ fn report(complaints: Vec<String>) {
 }
 
 #[test]
-fn imports_only_descend() {
+fn imports_in_the_core_only_descend() {
     let mut complaints = Vec::new();
     // Benchmarks use a crate as anybody does.
-    for name in files("src", "rs").into_iter().filter(|name| !name.contains("/benches/")) {
+    for name in files("src/core", "rs").into_iter().filter(|name| !name.contains("/benches/")) {
         complaints.extend(import_complaints(&name, &read(&name)));
     }
     report(complaints);
@@ -98,7 +99,7 @@ fn imports_only_descend() {
 fn import_complaints(name: &str, text: &str) -> Vec<String> {
     let module = module_path(name);
     let Some(from) = module.first() else {
-        return Vec::new(); // The crate's root and the binary stand above all layers.
+        return Vec::new(); // The crate's root stands above all layers.
     };
     let mut complaints: Vec<String> = imported_modules(&module, text)
         .into_iter()
@@ -106,6 +107,43 @@ fn import_complaints(name: &str, text: &str) -> Vec<String> {
         .collect();
     complaints.dedup();
     complaints
+}
+
+/// Whether `text` has a path with `first::second` in it.
+fn names_path(text: &str, first: &str, second: &str) -> bool {
+    let path = [Token::Word(first), Token::Colons, Token::Word(second)];
+    tokens(text).windows(3).any(|three| three.iter().map(|placed| placed.token).eq(path))
+}
+
+/// Cargo cannot check this: the engine shares its crate with the model.
+#[test]
+fn storage_replication_and_consistency_know_no_evaluation() {
+    let sources = ["src/storage", "src/raft", "src/consistency"].into_iter().flat_map(|folder| files(folder, "rs"));
+    let complaints = sources.filter(|name| names_path(&read(name), "quorate_core", "engine"));
+    report(complaints.map(|name| format!("{name}: imports the engine")).collect());
+}
+
+/// The library in `src/server` is called `quorate`, so its own lines have the right target anyway.
+#[test]
+fn the_crates_of_a_node_log_under_the_targets_that_operators_know() {
+    let folders = crates::NODE.into_iter().filter(|folder| *folder != "server");
+    let mut complaints = Vec::new();
+    for name in folders.flat_map(|folder| files(&format!("src/{folder}"), "rs")) {
+        let text = read(&name);
+        let without_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for level in ["debug", "info", "warn", "error"] {
+            if names_path(without_tests, "tracing", level) {
+                complaints.push(format!("{name}: use `log_{level}!` of quorate-runtime, which keeps the target"));
+            }
+        }
+    }
+    report(complaints);
+}
+
+#[test]
+fn unit_tests_lie_inline_or_in_a_module_called_tests() {
+    let is_astray = |name: &String| name.ends_with("_tests.rs") || name.contains("_tests/") || name.ends_with("/tests/mod.rs");
+    report(files("src", "rs").into_iter().filter(is_astray).map(|name| format!("{name}: belongs in or below tests.rs")).collect());
 }
 
 #[test]
@@ -272,26 +310,27 @@ fn confinement_complaints(name: &str, text: &str) -> Vec<String> {
 #[test]
 fn the_rules_bite() {
     assert!(import_complaints("src/core/engine/check.rs", "use crate::store::ReadView;").is_empty());
-    assert_eq!(import_complaints("src/core/engine/check.rs", "use crate::raft::Propose;").len(), 1);
-    assert_eq!(import_complaints("src/server/api/mod.rs", "fn f() { crate::store::open() }").len(), 1);
-    assert_eq!(import_complaints("src/core/engine/check.rs", "use crate::{model::Tuple, raft::Propose};").len(), 1);
-    assert_eq!(import_complaints("src/novelty/mod.rs", "use crate::model::Tuple;").len(), 1);
-    assert!(import_complaints("src/main.rs", "use crate::store::ReadView;").is_empty());
+    assert_eq!(import_complaints("src/core/schema/mod.rs", "fn f() { crate::store::open() }").len(), 1);
+    assert_eq!(import_complaints("src/core/graph/view.rs", "use crate::{model::Tuple, engine::Plan};").len(), 1);
+    assert_eq!(import_complaints("src/core/novelty/mod.rs", "use crate::model::Tuple;").len(), 1);
+    assert!(import_complaints("src/core/lib.rs", "use crate::store::ReadView;").is_empty());
 
-    assert!(confinement_complaints("src/server/raft/log/append.rs", "use openraft::RaftLogId;").is_empty());
-    assert_eq!(confinement_complaints("src/server/service/write.rs", "use openraft::RaftLogId;").len(), 1);
-    assert_eq!(confinement_complaints("src/server/raft/openraft_types.rs", "bincode::encode()").len(), 1);
-    assert!(confinement_complaints("src/server/service/write.rs", "// openraft keeps it").is_empty());
+    assert!(names_path("use quorate_core::engine::Plan;", "quorate_core", "engine"));
+    assert!(!names_path("// tracing::warn!", "tracing", "warn"));
 
-    let sources = ["src/server/raft/log/keys.rs".to_owned(), "docs/errors.md".to_owned()];
+    assert!(confinement_complaints("src/raft/codec.rs", "bincode::encode()").is_empty());
+    assert_eq!(confinement_complaints("src/raft/openraft_types.rs", "bincode::encode()").len(), 1);
+    assert!(confinement_complaints("src/service/write.rs", "// bincode keeps it").is_empty());
+
+    let sources = ["src/raft/log/keys.rs".to_owned(), "docs/errors.md".to_owned()];
     let named =
-        "see `src/server/raft/log/`, `log/keys.rs`, `keys.rs` and `docs/errors.md`, but not `src/cli/NAME.rs` or `a/b`";
+        "see `src/raft/log/`, `log/keys.rs`, `keys.rs` and `docs/errors.md`, but not `src/cli/NAME.rs` or `a/b`";
     assert_eq!(missing_paths(named, &sources), []);
-    let gone = "one\n`src/server/raft/told.rs`, `told.rs`, `raft/told/`";
+    let gone = "one\n`src/raft/told.rs`, `told.rs`, `raft/told/`";
     let lines = missing_paths(gone, &sources);
     assert_eq!(
         lines.iter().map(|(line, path)| (*line, path.as_str())).collect::<Vec<_>>(),
-        [(2, "src/server/raft/told.rs"), (2, "told.rs"), (2, "raft/told/"),]
+        [(2, "src/raft/told.rs"), (2, "told.rs"), (2, "raft/told/"),]
     );
     assert_eq!(links("[a](b.md#c-d) [e](https://f) [g](#h)"), [(1, "b.md", Some("c-d")), (1, "", Some("h"))]);
     assert_eq!(headings("# A `b`: c, d\ntext\n## Step 1"), ["a-b-c-d", "step-1"]);

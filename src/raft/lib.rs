@@ -16,7 +16,7 @@ mod overload;
 mod peer_clocks;
 
 #[cfg(test)]
-mod storage_tests;
+mod tests;
 
 mod clock_trust;
 mod expiration;

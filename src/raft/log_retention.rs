@@ -151,7 +151,7 @@ impl LogPurger {
                         let others = matched.iter().filter(|(id, _)| **id != metrics.id);
                         // A member that has not answered yet is not known to have anything.
                         let known = others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index)));
-                        ends.publish_retention(now, &known.collect());
+                        ends.publish(now, &known.collect());
                     }
                     None => ends.forget(),
                 }

@@ -298,7 +298,7 @@ def check_kubernetes_holds_together(_):
             assert selector and selector.items() <= labels, f"{kind} {name} selects {selector}"
     container = pod()["containers"][0]
     ports = {entry["name"] for entry in container["ports"]}
-    routes = Path("src/server/api/gateway/router.rs").read_text()
+    routes = Path("src/api/gateway/router.rs").read_text()
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         get = container[probe]["httpGet"]
         assert get["port"] in ports and get["scheme"] == "HTTPS", f"{probe}: {get}"

@@ -1,7 +1,7 @@
 //! Cases of other projects, as data: each is written through the leader, and every assertion is asked in every way that the
 //! protocol has, of the leader and of a follower, with caches cold and warm.
 //!
-//! The folder is named by `QUORATE_CONFORMANCE_DIR`; without it the test says that it was skipped.
+//! The folder is named by `QUORATE_CONFORMANCE_DIR`. The test is ignored unless `make test` finds that variable.
 
 mod ask;
 mod case;
@@ -21,10 +21,9 @@ use crate::harness::{Client, Cluster, filter, relationship, say, touch};
 const MAX_COMBINATIONS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 async fn cases_of_other_projects_hold_in_every_way_to_ask() {
-    let Some(folder) = std::env::var_os("QUORATE_CONFORMANCE_DIR") else {
-        return say("SKIPPED cases_of_other_projects_hold_in_every_way_to_ask: QUORATE_CONFORMANCE_DIR is not set");
-    };
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let cases = read_folder(Path::new(&folder));
     let cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;

@@ -1,86 +1,113 @@
-//! The script `c++` on a few small files: pieces, what is kept, and files that cannot stand together.
+//! The compiler script `build/rocksdb/c++` on a few small files: units, their cache, and files that cannot share a unit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// A folder that looks like the one of RocksDB's crate, and the folder of pieces, with one piece of two files.
+use tempfile::TempDir;
+
+/// A folder like that of RocksDB's crate, whose list of sources has two files, which make one unit.
 struct Crate {
-    home: PathBuf,
+    home: TempDir,
 }
 
 impl Crate {
-    fn new(name: &str, first: &str, second: &str) -> Self {
-        let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let _ = fs::remove_dir_all(&home);
-        for folder in ["crate", "pieces"] {
-            fs::create_dir_all(home.join(folder)).unwrap();
-        }
-        fs::write(home.join("crate/first.cc"), first).unwrap();
-        fs::write(home.join("crate/second.cc"), second).unwrap();
-        fs::write(home.join("crate/alone.cc"), "int alone() { return 3; }").unwrap();
-        fs::write(home.join("pieces/first.cc"), "#include \"first.cc\"\n#include \"second.cc\"\n").unwrap();
-        fs::write(home.join("pieces/second.cc"), "").unwrap();
-        fs::write(home.join("pieces/empty.o"), "empty").unwrap();
+    fn new(first: &str, second: &str) -> Self {
+        let home = TempDir::with_prefix_in("compiler-", env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let write = |name: &str, text: &str| {
+            let path = home.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write("crate/rocksdb/first.cc", first);
+        write("crate/rocksdb/second.cc", second);
+        write("crate/rocksdb/unlisted.cc", "int unlisted() { return 3; }");
+        write("crate/rocksdb_lib_sources.txt", "first.cc\nabsent.cc\nsecond.cc\n");
+        write("out/unit-layout", "1 parallel\n");
         Self { home }
     }
 
-    fn compile(&self, file: &str) -> Output {
-        let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("c++"))
+    fn compile_as(&self, package: &str, name: &str) -> Output {
+        let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("build/rocksdb/c++"))
             .args(["-O1", "-I", ".", "-o"])
-            .arg(self.home.join(file).with_extension("o"))
-            .args(["-c", file])
-            .current_dir(self.home.join("crate"))
-            .env("QUORATE_CXX", "c++")
-            .env("QUORATE_PIECES", self.home.join("pieces"))
-            .env("QUORATE_SOURCES", "one")
-            .env("XDG_CACHE_HOME", self.home.join("cache"))
+            .arg(self.object_path(name))
+            .args(["-c", &format!("rocksdb/{name}.cc")])
+            .current_dir(self.home.path().join("crate"))
+            .env("CARGO_PKG_NAME", package)
+            .env("OUT_DIR", self.home.path().join("out"))
+            .env("XDG_CACHE_HOME", self.home.path().join("cache"))
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");
         output
     }
 
-    fn object(&self, name: &str) -> Vec<u8> {
-        fs::read(self.home.join(name)).unwrap()
+    fn compile(&self, name: &str) -> Output {
+        self.compile_as("librocksdb-sys", name)
     }
 
-    /// Whether an object defines what this name stands for.
-    fn defines(&self, object: &str, mangled: &str) -> bool {
-        self.object(object).windows(mangled.len()).any(|part| part == mangled.as_bytes())
+    fn object_path(&self, name: &str) -> PathBuf {
+        self.home.path().join(format!("out/{name}.o"))
     }
 
-    fn kept(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(self.home.join("cache/quorate-rocksdb")).unwrap().map(|entry| entry.unwrap().path());
-        entries.filter(|path| path.extension().is_some_and(|ending| ending == "o")).collect()
+    fn object_contains(&self, name: &str, text: &str) -> bool {
+        fs::read(self.object_path(name)).unwrap().windows(text.len()).any(|part| part == text.as_bytes())
+    }
+
+    fn cached_objects(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.home.path().join("cache/quorate-rocksdb")).unwrap();
+        let paths = entries.map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|ending| ending == "o")).collect()
     }
 }
 
 #[test]
-fn a_piece_is_compiled_once() {
-    let sources = Crate::new("once", "const char* first() { return __FILE__; }", "int second() { return 2; }");
-    for file in ["first.cc", "second.cc", "alone.cc"] {
-        sources.compile(file);
+fn a_unit_is_compiled_once_until_a_source_changes() {
+    let sources = Crate::new("const char* first() { return __FILE__; }", "int second() { return 2; }");
+    for name in ["first", "second", "unlisted"] {
+        sources.compile(name);
     }
-    assert!(sources.defines("first.o", "_Z5firstv") && sources.defines("first.o", "_Z6secondv"));
-    assert!(!sources.defines("first.o", "./first.cc"), "the name of a file is as if it were compiled by itself");
-    assert_eq!(sources.object("second.o"), b"empty");
-    assert!(sources.defines("alone.o", "_Z5alonev"), "what is in no piece goes to the compiler as it is");
+    assert!(sources.object_contains("first", "_Z5firstv") && sources.object_contains("first", "_Z6secondv"));
+    assert!(!sources.object_contains("first", "./rocksdb"), "a file has the name that it would have by itself");
+    assert!(!sources.object_contains("second", "_Z6secondv"), "a function is defined once");
+    assert!(sources.object_contains("unlisted", "_Z8unlistedv"), "a file in no unit goes to the compiler as it is");
 
-    let [kept] = &sources.kept()[..] else { panic!("{:?}", sources.kept()) };
-    fs::write(kept, "kept").unwrap();
-    sources.compile("first.cc");
-    assert_eq!(sources.object("first.o"), b"kept");
+    let [cached] = &sources.cached_objects()[..] else { panic!("{:?}", sources.cached_objects()) };
+    fs::write(cached, "from the cache").unwrap();
+    sources.compile("first");
+    assert!(sources.object_contains("first", "from the cache"));
+
+    fs::write(sources.home.path().join("crate/rocksdb/second.cc"), "int changed() { return 22; }").unwrap();
+    sources.compile("first");
+    assert!(sources.object_contains("first", "_Z7changedv"));
 }
 
 #[test]
-fn files_that_cannot_stand_together_are_compiled_one_by_one() {
+fn files_that_cannot_share_a_unit_are_compiled_one_by_one() {
     let sources = Crate::new(
-        "apart",
         "static int same() { return 1; } int first() { return same(); }",
         "static int same() { return 2; } int second() { return same(); }",
     );
-    let said = sources.compile("first.cc").stderr;
-    assert!(String::from_utf8_lossy(&said).contains("file by file"), "{}", String::from_utf8_lossy(&said));
-    assert!(sources.defines("first.o", "_Z5firstv") && sources.defines("first.o", "_Z6secondv"));
+    let warning = String::from_utf8(sources.compile("first").stderr).unwrap();
+    assert!(warning.contains("file by file"), "{warning}");
+    assert!(sources.object_contains("first", "_Z5firstv") && sources.object_contains("first", "_Z6secondv"));
+}
+
+#[test]
+fn the_files_of_other_crates_are_left_alone() {
+    let sources = Crate::new("int first() { return 1; }", "int second() { return 2; }");
+    sources.compile_as("another-sys", "second");
+    assert!(sources.object_contains("second", "_Z6secondv"));
+}
+
+#[test]
+fn a_build_without_a_layout_defines_every_function_once() {
+    let sources = Crate::new("int first() { return 1; }", "int second() { return 2; }");
+    fs::remove_file(sources.home.path().join("out/unit-layout")).unwrap();
+    sources.compile("second");
+    sources.compile("first");
+    for function in ["_Z5firstv", "_Z6secondv"] {
+        let objects = ["first", "second"].into_iter().filter(|name| sources.object_contains(name, function));
+        assert_eq!(objects.count(), 1, "{function}");
+    }
 }

@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::harness::{binary, eventually, exchange, run, say};
+use crate::harness::{binary, eventually, exchange, run};
 use crate::serve_testing::Server;
 
 /// For all files of a folder, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 async fn files_of_another_project_hold() {
-    let Some(folder) = std::env::var_os("QUORATE_CONFORMANCE_DIR") else {
-        return say("SKIPPED files_of_another_project_hold: QUORATE_CONFORMANCE_DIR is not set");
-    };
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let entries = std::fs::read_dir(&folder).expect("the folder is readable");
     let paths = entries.map(|entry| entry.expect("the folder is readable").path().display().to_string());
     let mut files: Vec<String> = paths.filter(|path| path.ends_with(".yaml") || path.ends_with(".yml")).collect();

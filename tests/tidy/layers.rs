@@ -1,49 +1,12 @@
-//! The layers and which of them may import which, and a reader of a file's imports.
+//! The layers inside the core, which is one crate: which of them may import which, and a reader of a file's imports.
 
 use crate::lexer::{Placed, Token, tokens};
 
 /// The layers with their ranks. A module may import modules of lower rank.
-const RANKS: [(&str, u32); 18] = [
-    ("cli", 10),
-    ("connect", 9),
-    ("edge", 9),
-    ("node", 9),
-    ("api", 8),
-    ("gate", 7),
-    ("service", 7),
-    ("consistency", 6),
-    ("convert", 6),
-    ("validation", 6),
-    ("raft", 5),
-    ("engine", 5),
-    ("graph", 4),
-    ("schema", 3),
-    ("store", 3),
-    ("text_format", 3),
-    ("caveat", 2),
-    ("model", 1),
-];
+const RANKS: [(&str, u32); 6] = [("engine", 5), ("graph", 4), ("schema", 3), ("store", 3), ("caveat", 2), ("model", 1)];
 
 /// Modules that import no layer but the model, and that every layer above the model may import.
-const LEAVES: [&str; 10] = [
-    "enforcement",
-    "wire",
-    "security",
-    "telemetry",
-    "audit",
-    "config",
-    "clock",
-    "mutants",
-    "request_attributes",
-    "text_encoding",
-];
-
-/// Imports that are forbidden although the ranks allow them, with the reasons.
-const FORBIDDEN: [(&str, &str, &str); 3] = [
-    ("api", "store", "a front converts and translates; what it serves comes from the services"),
-    ("api", "raft", "a front converts and translates; what it serves comes from the services"),
-    ("consistency", "engine", "freshness is decided without knowing what will be evaluated"),
-];
+const LEAVES: [&str; 2] = ["enforcement", "text_encoding"];
 
 /// Whether code in module `from` may name module `to`; if not, why.
 pub(crate) fn may_import(from: &str, to: &str) -> Result<(), String> {
@@ -57,9 +20,6 @@ pub(crate) fn may_import(from: &str, to: &str) -> Result<(), String> {
             return Err(format!("module {module} has no place among the layers; give it one in tests/tidy/layers.rs"));
         }
     }
-    if let Some((_, _, why)) = FORBIDDEN.iter().find(|(a, b, _)| (*a, *b) == (from, to)) {
-        return Err(format!("{from} imports {to}: {why}"));
-    }
     let allowed = match (is_leaf(from), is_leaf(to)) {
         (true, _) => is_leaf(to) || to == "model",
         (false, true) => from != "model",
@@ -68,20 +28,10 @@ pub(crate) fn may_import(from: &str, to: &str) -> Result<(), String> {
     if allowed { Ok(()) } else { Err(format!("{from} imports {to}, which does not stand below it")) }
 }
 
-/// Folders of crates that have several layers.
-const CRATES: [&str; 2] = ["core", "server"];
-
-/// Folders that are one layer and one crate: `crate::…` stays inside of it.
-const CRATE_LAYERS: [&str; 4] = ["connect", "convert", "edge", "gate"];
-
-/// The module path of a source file: `src/a/b.rs` is `[a, b]`, as is `src/server/a/b.rs`; `src/a/mod.rs` is `[a]`, and the
-/// roots of crates with several layers are empty.
+/// The module path of a file of the core: `src/core/a/b.rs` is `[a, b]`, `src/core/a/mod.rs` is `[a]`, and the root is empty.
 pub(crate) fn module_path(file: &str) -> Vec<&str> {
-    let mut path: Vec<&str> = file.trim_start_matches("src/").trim_end_matches(".rs").split('/').collect();
-    if path.len() > 1 && CRATES.contains(&path[0]) {
-        path.remove(0);
-    }
-    if ["mod", "lib", "main"].contains(&path[path.len() - 1]) {
+    let mut path: Vec<&str> = file.trim_start_matches("src/core/").trim_end_matches(".rs").split('/').collect();
+    if ["mod", "lib"].contains(&path[path.len() - 1]) {
         path.pop();
     }
     path
@@ -97,8 +47,7 @@ pub(crate) fn imported_modules(module: &[&str], text: &str) -> Vec<(usize, Strin
         match tokens[at].token {
             Token::Mark('{') => braces.push(opens_module(&tokens, at)),
             Token::Mark('}') => _ = braces.pop(),
-            Token::Word("crate") if module.first().is_some_and(|top| CRATE_LAYERS.contains(top)) => {}
-            Token::Word("crate" | "quorate_core") => heads(&tokens, at + 1, &mut found),
+            Token::Word("crate") => heads(&tokens, at + 1, &mut found),
             Token::Word("super") => {
                 let depth = module.len() + braces.iter().filter(|inner| **inner).count();
                 let climbs = tokens[at..].chunks(2).take_while(|pair| is_super(pair)).count();
@@ -153,44 +102,17 @@ fn group_heads(tokens: &[Placed<'_>], found: &mut Vec<(usize, String)>) {
 
 #[test]
 fn files_know_their_module() {
-    assert_eq!(module_path("src/server/raft/log.rs"), ["raft", "log"]);
+    assert_eq!(module_path("src/core/engine/expand.rs"), ["engine", "expand"]);
     assert_eq!(module_path("src/core/model/mod.rs"), ["model"]);
-    assert_eq!(module_path("src/cli/server/mod.rs"), ["cli", "server"]);
-    assert_eq!(module_path("src/wire/lib.rs"), ["wire"]);
-    for root in ["src/main.rs", "src/lib.rs", "src/server/lib.rs"] {
-        assert!(module_path(root).is_empty(), "{root}");
-    }
+    assert!(module_path("src/core/lib.rs").is_empty());
 }
 
 #[test]
 fn layers_descend_and_leaves_stay_leaves() {
-    for (from, to) in [
-        ("cli", "node"),
-        ("node", "raft"),
-        ("service", "engine"),
-        ("consistency", "raft"),
-        ("engine", "schema"),
-        ("store", "model"),
-        ("raft", "wire"),
-        ("wire", "model"),
-        ("config", "security"),
-        ("store", "store"),
-    ] {
+    for (from, to) in [("engine", "schema"), ("store", "model"), ("schema", "text_encoding"), ("enforcement", "model"), ("store", "store")] {
         assert_eq!(may_import(from, to), Ok(()), "{from} → {to}");
     }
-    for (from, to) in [
-        ("node", "cli"),
-        ("raft", "engine"),
-        ("engine", "raft"),
-        ("api", "raft"),
-        ("api", "store"),
-        ("consistency", "engine"),
-        ("schema", "store"),
-        ("store", "schema"),
-        ("model", "wire"),
-        ("wire", "store"),
-        ("service", "somewhere"),
-    ] {
+    for (from, to) in [("graph", "engine"), ("schema", "store"), ("store", "schema"), ("model", "enforcement"), ("enforcement", "store"), ("engine", "somewhere")] {
         assert!(may_import(from, to).is_err(), "{from} → {to}");
     }
 }

@@ -35,7 +35,7 @@ mod cases;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
-mod property_tests;
+mod tests;
 
 pub use argument::{ArgumentValue, EqualitySide};
 pub use attribute_value::{ValueError, ValueType};

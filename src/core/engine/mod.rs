@@ -3,10 +3,6 @@
 //! Synchronous and without clocks: an answer is a function of plan, view and request. A clock only decides when nobody
 //! waits for the answer any more. Knows nothing of Raft, of RPC or of the origin of the view.
 
-#[cfg(test)]
-mod attribute_property_tests;
-#[cfg(test)]
-mod attribute_tests;
 mod budget;
 mod cancel_token;
 mod check;
@@ -14,17 +10,15 @@ mod error;
 mod expand;
 mod expanded_tree;
 mod explanation;
-#[cfg(test)]
-mod language_tests;
 mod lookup;
 mod plan;
-#[cfg(test)]
-mod property_tests;
 #[cfg(test)]
 mod reference_evaluator;
 mod suspension;
 #[cfg(test)]
 mod testbed;
+#[cfg(test)]
+mod tests;
 
 pub use budget::{Budget, DEFAULT_MAX_CAVEAT_STEPS, DEFAULT_MAX_DEPTH, DEFAULT_MAX_STEPS};
 pub use cancel_token::CancelToken;

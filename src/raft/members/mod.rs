@@ -6,8 +6,6 @@
 
 mod address_change;
 mod change;
-#[cfg(test)]
-mod interruption_tests;
 mod join;
 mod leader_placement;
 mod leader_transfer;
@@ -15,6 +13,8 @@ mod localities;
 mod reconfiguration;
 mod request;
 mod safety_rules;
+#[cfg(test)]
+mod tests;
 mod upgrade;
 
 pub use change::{MemberChange, MemberChangeError, MemberChangeResult};

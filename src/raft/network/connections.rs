@@ -556,7 +556,4 @@ impl<T: Write + Unpin> Write for Socket<T> {
 }
 
 #[cfg(test)]
-mod stream_tests;
-
-#[cfg(test)]
 mod tests;

@@ -11,15 +11,9 @@
 mod batch;
 mod breadth_first;
 mod calls;
-#[cfg(test)]
-mod caveat_tests;
 mod context;
 mod evaluation;
 mod explain;
-#[cfg(test)]
-mod explain_tests;
-#[cfg(test)]
-mod inactive_version_tests;
 mod memo;
 mod missing_context;
 mod name_resolution;
@@ -30,8 +24,6 @@ mod reader;
 mod request;
 mod residual;
 mod reverse_scan;
-#[cfg(test)]
-mod scale_tests;
 mod small_map;
 #[cfg(test)]
 mod tests;

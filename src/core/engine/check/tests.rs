@@ -1,5 +1,10 @@
 //! Check by example: what each operator means, what cycles and budgets do, and what is never read.
 
+mod caveat;
+mod explain;
+mod inactive_version;
+mod scale;
+
 use crate::caveat::CaveatContext;
 use crate::engine::testbed::{Fixture, SchemaText, all, and, any, computed, groups, guarded_folders, minus, or, tuple};
 use crate::engine::{Budget, CancelToken, CheckError, CheckItem, check_bulk};

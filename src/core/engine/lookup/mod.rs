@@ -4,24 +4,20 @@
 //! check those that the walk itself does not decide. A lookup returns its results in batches, so that the caller
 //! decides when to continue; between batches it keeps nothing but what it has seen.
 
-#[cfg(test)]
-mod agreement_tests;
 mod attribute_scans;
 mod budget;
 mod resource_walk;
 mod resources;
-#[cfg(test)]
-mod scale_tests;
 mod scan;
 mod subject_walk;
 mod subjects;
 #[cfg(test)]
 mod tests;
 
-#[cfg(test)]
-pub(super) use agreement_tests::World;
 pub use budget::{BatchContext, LookupBudget};
 pub use resources::{FoundResource, ResourceLookup, ResourceQuestion};
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuestion};
+#[cfg(test)]
+pub(super) use tests::agreement::World;
 
 pub use crate::engine::error::LookupError;

@@ -1,5 +1,8 @@
 //! Lookups by example: what is found, how it is paged, what wildcards exclude, and how it is bounded.
 
+pub(super) mod agreement;
+mod scale;
+
 use std::time::{Duration, Instant};
 
 use super::*;

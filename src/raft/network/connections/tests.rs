@@ -1,5 +1,7 @@
 //! Tests of the connections to other nodes.
 
+mod stream;
+
 use std::collections::HashMap;
 
 use futures::FutureExt as _;

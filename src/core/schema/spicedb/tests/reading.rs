@@ -197,12 +197,9 @@ fn schema_block(yaml: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 fn the_conformance_schemas_are_read() {
-    const FOLDER: &str = "QUORATE_CONFORMANCE_DIR";
-    let Some(folder) = std::env::var_os(FOLDER) else {
-        println!("skipped: set {FOLDER} to a folder of conformance cases (*.yaml)");
-        return;
-    };
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let mut read = 0;
     for entry in std::fs::read_dir(&folder).expect("the folder is readable") {
         let path = entry.expect("the folder is readable").path();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
+use crate::engine::lookup::*;
 use crate::engine::{Budget, CheckContext, CheckError, Plan, check};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TypeName};
 use crate::store::{StoreError, TupleReader};

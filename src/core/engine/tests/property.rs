@@ -12,17 +12,19 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::attribute_property_tests::reference_call;
-use super::lookup::World;
-use super::reference_evaluator::{FAILED, ObjectMember, ReferenceEvaluator, Truth, TupleVerdict};
-use super::testbed::{caveat, context, graph_view, in_graph, memory_view, object, relation_name, stored, type_name};
-use super::{
-    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
-    check, check_bulk, explain,
-};
+use super::attribute_property::reference_call;
 use crate::caveat::{CaveatContext, ValueType};
+use crate::engine::lookup::World;
+use crate::engine::reference_evaluator::{FAILED, ObjectMember, ReferenceEvaluator, Truth, TupleVerdict};
+use crate::engine::testbed::{
+    caveat, context, graph_view, in_graph, memory_view, object, relation_name, stored, type_name,
+};
 use crate::engine::{
     BatchContext, CancelToken, LookupBudget, Plan, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
+};
+use crate::engine::{
+    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
+    check, check_bulk, explain,
 };
 use crate::graph::RelationSet;
 use crate::model::{
@@ -43,7 +45,7 @@ const TYPES: [(&str, &[&str]); 3] = [
 ];
 const RELATIONS: usize = 2;
 const TARGETS: [&str; 6] = ["parent", "viewer", "view", "edit", "own", "manage"];
-pub(super) const OBJECTS: [&str; 8] =
+pub(in crate::engine) const OBJECTS: [&str; 8] =
     ["user:tom", "user:amy", "user:bob", "folder:one", "folder:two", "folder:six", "group:aaa", "group:bbb"];
 
 #[derive(Debug, Clone)]
@@ -66,14 +68,14 @@ type RawKind = (Index, Option<Index>, bool);
 type RawTuple = (Index, Index, Index, Index, Option<RawKind>, RawQualifiers);
 
 #[derive(Debug, Clone)]
-pub(super) struct RawCase {
+pub(in crate::engine) struct RawCase {
     allowed: Vec<Vec<RawKind>>,
     /// A rewrite for each permission, and what can be written under it.
     rewrites: Vec<(RawRewrite, Vec<RawKind>)>,
     /// Whether wildcards stand for usersets.
     with_usersets: bool,
     tuples: Vec<RawTuple>,
-    pub(super) context: RawContext,
+    pub(in crate::engine) context: RawContext,
 }
 
 fn raw_rewrite() -> impl Strategy<Value = RawRewrite> {
@@ -101,7 +103,7 @@ fn raw_context(given: f64) -> impl Strategy<Value = RawContext> {
     (prop::option::weighted(given, any::<bool>()), prop::option::weighted(given, any::<bool>()))
 }
 
-pub(super) fn raw_case() -> impl Strategy<Value = RawCase> {
+pub(in crate::engine) fn raw_case() -> impl Strategy<Value = RawCase> {
     let index = any::<Index>;
     let qualifiers = (
         prop::option::weighted(0.4, (index(), raw_context(0.15))),
@@ -159,7 +161,7 @@ fn rewrite(raw: &RawRewrite, members: &[&str]) -> Rewrite {
     }
 }
 
-pub(super) fn schema(case: &RawCase) -> Schema {
+pub(in crate::engine) fn schema(case: &RawCase) -> Schema {
     let mut relations = case.allowed.iter();
     let mut rewrites = case.rewrites.iter();
     let mut definitions = BTreeMap::new();
@@ -194,7 +196,7 @@ fn relation(sure: &str, kinds: &[RawKind], wildcards: bool) -> Relation {
     Relation::of(std::iter::once(sure).chain(drawn).map(TypeRestriction::plain).collect())
 }
 
-pub(super) fn tuples(case: &RawCase, schema: &Schema) -> BTreeMap<TupleKey, RawQualifiers> {
+pub(in crate::engine) fn tuples(case: &RawCase, schema: &Schema) -> BTreeMap<TupleKey, RawQualifiers> {
     let resources: Vec<ObjectRef> =
         OBJECTS.iter().map(|text| object(text)).filter(|o| o.object_type.as_str() != "user").collect();
     let mut tuples = BTreeMap::new();
@@ -363,7 +365,7 @@ fn asked(
     (schema.reference(&held, &universe, given), items)
 }
 
-pub(super) fn compare(
+pub(in crate::engine) fn compare(
     schema: &QueriedSchema,
     tuples: &BTreeMap<TupleKey, RawQualifiers>,
     view: &dyn TupleReader,
@@ -415,7 +417,7 @@ pub(super) fn compare(
 }
 
 /// Compares both lookups with the checks that [`compare`] has compared with the reference.
-pub(super) fn compare_lookups(
+pub(in crate::engine) fn compare_lookups(
     schema: &QueriedSchema,
     view: &dyn TupleReader,
     given: &RawContext,
@@ -427,12 +429,14 @@ pub(super) fn compare_lookups(
 }
 
 /// The same relationships in the store in memory and in the graph.
-pub(super) fn views(tuples: &BTreeMap<TupleKey, RawQualifiers>) -> [(&'static str, Arc<dyn TupleReader>); 2] {
+pub(in crate::engine) fn views(
+    tuples: &BTreeMap<TupleKey, RawQualifiers>,
+) -> [(&'static str, Arc<dyn TupleReader>); 2] {
     let all = || tuples.iter().map(|(key, raw)| Tuple { key: key.clone(), qualifiers: qualifiers(raw) });
     [("store", stored(all())), ("graph", in_graph(all()))]
 }
 
-pub(super) fn failed(
+pub(in crate::engine) fn failed(
     place: &str,
     error: &str,
     asked: &QueriedSchema,
@@ -488,9 +492,9 @@ proptest! {
 // The schema that is asked, and the one that the tuples were written under.
 
 /// The traits that a relation accepts for an allowed kind: which caveat, and whether it expires.
-pub(super) type RawTraits = (Option<Index>, bool);
+pub(in crate::engine) type RawTraits = (Option<Index>, bool);
 
-pub(super) fn raw_traits() -> impl Strategy<Value = Vec<RawTraits>> {
+pub(in crate::engine) fn raw_traits() -> impl Strategy<Value = Vec<RawTraits>> {
     prop::collection::vec((prop::option::weighted(0.4, any::<Index>()), prop::bool::weighted(0.2)), 1..9)
 }
 
@@ -502,25 +506,33 @@ fn written(member: &mut Member) -> Option<&mut Relation> {
 }
 
 /// The schema that is asked, and the active one if that is another.
-pub(super) struct QueriedSchema {
-    pub(super) schema: Schema,
+pub(in crate::engine) struct QueriedSchema {
+    pub(in crate::engine) schema: Schema,
     current: Option<Schema>,
     /// The tuples that the schema does not accept.
-    pub(super) strange: BTreeSet<TupleKey>,
+    pub(in crate::engine) strange: BTreeSet<TupleKey>,
 }
 
 impl QueriedSchema {
-    pub(super) fn in_force(schema: Schema) -> Self {
+    pub(in crate::engine) fn in_force(schema: Schema) -> Self {
         Self { schema, current: None, strange: BTreeSet::new() }
     }
 
     /// `schema` with other traits, which ignores what it does not accept.
-    pub(super) fn model(schema: Schema, tuples: &BTreeMap<TupleKey, RawQualifiers>, traits: &[RawTraits]) -> Self {
+    pub(in crate::engine) fn model(
+        schema: Schema,
+        tuples: &BTreeMap<TupleKey, RawQualifiers>,
+        traits: &[RawTraits],
+    ) -> Self {
         Self { current: None, ..Self::beside(schema, tuples, traits) }
     }
 
     /// `schema` with other traits, while another schema that allows all stored tuples is in force.
-    pub(super) fn beside(mut schema: Schema, tuples: &BTreeMap<TupleKey, RawQualifiers>, traits: &[RawTraits]) -> Self {
+    pub(in crate::engine) fn beside(
+        mut schema: Schema,
+        tuples: &BTreeMap<TupleKey, RawQualifiers>,
+        traits: &[RawTraits],
+    ) -> Self {
         let mut traits = traits.iter().cycle();
         let members = schema.definitions.values_mut().flat_map(|definition| definition.members.values_mut());
         for member in members.filter(|member| member.attribute().is_none()) {
@@ -548,12 +560,12 @@ impl QueriedSchema {
         Self { schema, current: Some(current), strange }
     }
 
-    pub(super) fn plan(&self) -> Plan {
+    pub(in crate::engine) fn plan(&self) -> Plan {
         let schema = Arc::new(self.schema.clone());
         self.current.as_ref().map_or_else(|| Plan::new(Arc::clone(&schema)), |it| Plan::beside(Arc::clone(&schema), it))
     }
 
-    pub(super) fn reference(
+    pub(in crate::engine) fn reference(
         &self,
         tuples: &[(TupleKey, TupleVerdict)],
         universe: &BTreeSet<ObjectRef>,
@@ -571,28 +583,28 @@ impl QueriedSchema {
 // Caveats and expirations of random tuples: as stored, and what the reference gets for them.
 
 /// Caveats: a name, its parameters, and its expression.
-pub(super) const CAVEATS: [(&str, &[&str], &str); 4] = [
+pub(in crate::engine) const CAVEATS: [(&str, &[&str], &str); 4] = [
     ("if_aa", &["aa"], "aa"),
     ("if_bb", &["bb"], "bb"),
     ("if_both", &["aa", "bb"], "aa && bb"),
     ("fails", &["n"], "1 / n == 1"),
 ];
 
-pub(super) const NOW: TimestampMs = TimestampMs(1000);
+pub(in crate::engine) const NOW: TimestampMs = TimestampMs(1000);
 
 /// A caveat with the values stored for `aa` and `bb`, and whether the tuple expires, and if so in time.
-pub(super) type RawQualifiers = (Option<(Index, RawContext)>, Option<bool>);
+pub(in crate::engine) type RawQualifiers = (Option<(Index, RawContext)>, Option<bool>);
 
 /// Values for `aa` and `bb`.
-pub(super) type RawContext = (Option<bool>, Option<bool>);
+pub(in crate::engine) type RawContext = (Option<bool>, Option<bool>);
 
-pub(super) fn context_json((aa, bb): &RawContext) -> String {
+pub(in crate::engine) fn context_json((aa, bb): &RawContext) -> String {
     let part = |name: &str, value: Option<bool>| value.map(|value| format!("\"{name}\":{value}"));
     let parts: Vec<String> = [part("aa", *aa), part("bb", *bb)].into_iter().flatten().collect();
     format!("{{{}}}", parts.join(","))
 }
 
-pub(super) fn qualifiers((caveat, expires): &RawQualifiers) -> Qualifiers {
+pub(in crate::engine) fn qualifiers((caveat, expires): &RawQualifiers) -> Qualifiers {
     let caveat = caveat.as_ref().map(|(name, stored)| {
         let (name, _, _) = *name.get(&CAVEATS);
         let context_json = if name == "fails" { r#"{"n":0}"#.to_owned() } else { context_json(stored) };
@@ -603,7 +615,7 @@ pub(super) fn qualifiers((caveat, expires): &RawQualifiers) -> Qualifiers {
 }
 
 /// What the reference gets for a tuple: `None` if it has expired.
-pub(super) fn holds((caveat, expires): &RawQualifiers, asked: &RawContext) -> Option<TupleVerdict> {
+pub(in crate::engine) fn holds((caveat, expires): &RawQualifiers, asked: &RawContext) -> Option<TupleVerdict> {
     if *expires == Some(false) {
         return None;
     }
@@ -735,7 +747,7 @@ proptest! {
     }
 }
 
-pub(super) fn compare_scoped(
+pub(in crate::engine) fn compare_scoped(
     schema: Arc<Schema>,
     tuples: &BTreeMap<TupleKey, RawQualifiers>,
     given: &RawContext,

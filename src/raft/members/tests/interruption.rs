@@ -17,7 +17,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
-use super::JoinRequest;
+use crate::members::JoinRequest;
 use crate::testing::quick_replica;
 use crate::{
     CallError, NodeAddress, NodeIdentity, PeerServer, Replica, ReplicaOptions, Rpc, SupportedLevels, Transport,

@@ -14,8 +14,8 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::Service as _;
 
-use super::super::envelope::MessageKind;
-use super::*;
+use crate::network::connections::*;
+use crate::network::envelope::MessageKind;
 use crate::testing::lone_member;
 use crate::{NodeAddress, PeerServer, Replica, codec};
 

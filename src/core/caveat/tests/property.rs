@@ -3,8 +3,8 @@
 
 use proptest::prelude::*;
 
-use super::cases::compile;
-use super::{Caveat, CaveatContext, CaveatOutcome};
+use crate::caveat::cases::compile;
+use crate::caveat::{Caveat, CaveatContext, CaveatOutcome};
 
 const PARAMETERS: &str = "b bool, c bool, d any, i int, j int, l list<int>, m map<int>, s string, u uint, x double";
 /// Uses every parameter, so that none is unused, without an effect on the result.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::testbed::{context, stored};
-use super::{Budget, CheckContext, CheckError, Plan, check};
+use crate::engine::testbed::{context, stored};
+use crate::engine::{Budget, CheckContext, CheckError, Plan, check};
 use crate::model::{CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
 use crate::schema::{openfga, spicedb};
 

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::testbed::{Fixture, in_graph, object, qualified, relation_name, stored, subject, tuple, type_name};
-use super::*;
+use crate::engine::testbed::{Fixture, in_graph, object, qualified, relation_name, stored, subject, tuple, type_name};
+use crate::engine::*;
 use crate::model::{Decision, Error, ErrorCode, SuspendedSubjects, limits};
 use crate::schema::{Schema, spicedb};
 

@@ -1,4 +1,4 @@
-//! The comparisons of [`property_tests`](super::property_tests) for schemas with attributes: calls replace and join
+//! The comparisons of [`property`](super::property) for schemas with attributes: calls replace and join
 //! the leaves of its random permissions, so they stand in every position, and objects have no value, one, or two.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::property_tests::{
+use super::property::{
     OBJECTS, QueriedSchema, RawCase, RawContext, RawQualifiers, compare, compare_lookups, compare_scoped, failed,
     raw_case, raw_traits, schema, tuples, views,
 };
-use super::reference_evaluator::{FAILED, TupleVerdict};
-use super::testbed::{minus, tuple};
+use crate::engine::reference_evaluator::{FAILED, TupleVerdict};
+use crate::engine::testbed::{minus, tuple};
 use crate::model::{ObjectRef, SubjectRef, TupleKey};
 use crate::schema::{Argument, AttributeHolder, Call, Member, Rewrite, Schema, spicedb};
 
@@ -105,7 +105,7 @@ enum Given {
 }
 
 /// What a call gives, without the code that reads values or evaluates caveats; `None` if it is unknown.
-pub(super) fn reference_call(
+pub(in crate::engine) fn reference_call(
     call: &Call,
     object: &ObjectRef,
     subject: &SubjectRef,

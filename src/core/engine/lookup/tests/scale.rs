@@ -1,8 +1,8 @@
 //! What lookups cost where there is much to find: in proportion to it, not to its square.
 
-use super::tests::{all_resources, all_subjects, decision};
-use super::*;
+use super::{all_resources, all_subjects, decision};
 use crate::engine::CancelToken;
+use crate::engine::lookup::*;
 use crate::engine::testbed::{
     Fixture, SchemaText, any, computed, groups, in_graph, minus, object, or, qualified, relation_name, type_name,
 };

@@ -1,0 +1,6 @@
+//! Tests that span the files of this folder, by subject.
+
+mod attribute;
+mod attribute_property;
+mod language;
+mod property;

@@ -1,0 +1,93 @@
+//! What the manifests may say. Cargo keeps a crate from naming what it does not depend on; these rules keep the dependencies
+//! from growing in the wrong direction.
+
+use std::collections::BTreeSet;
+
+use toml::{Table, Value};
+
+use crate::{files, read, report};
+
+/// Dependencies that only these crates may have.
+const CONFINED: [(&str, &[&str]); 4] = [
+    ("openraft", &["raft"]),
+    ("rocksdb", &["raft", "storage"]),
+    ("quorate-raft", &["consistency", "server", "service"]),
+    ("quorate-storage", &["consistency", "raft", "server", "service"]),
+];
+
+/// Crates that only a node has. Every other crate must do without them, and so without RocksDB and Raft.
+pub(crate) const NODE: [&str; 7] = ["api", "consistency", "raft", "runtime", "server", "service", "storage"];
+
+fn manifest(path: &str) -> Table {
+    read(path).parse().unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// The folder and the manifest of each crate below `src/`.
+fn crates() -> Vec<(String, Table)> {
+    let manifests = files("src", "toml").into_iter().filter_map(|path| {
+        let folder = path.strip_prefix("src/")?.strip_suffix("/Cargo.toml")?.to_owned();
+        Some((folder, manifest(&path)))
+    });
+    let crates: Vec<_> = manifests.collect();
+    assert!(crates.len() > NODE.len(), "the walk found too few crates");
+    crates
+}
+
+fn dependencies(manifest: &Table) -> impl Iterator<Item = (&String, &Value)> {
+    manifest.get("dependencies").and_then(Value::as_table).into_iter().flatten()
+}
+
+fn dependency_complaint(folder: &str, dependency: &str) -> Option<String> {
+    if let Some((_, users)) = CONFINED.iter().find(|(name, users)| *name == dependency && !users.contains(&folder)) {
+        return Some(format!("src/{folder} depends on {dependency}, which only {} may", users.join(", ")));
+    }
+    let is_of_node = dependency.strip_prefix("quorate-").is_some_and(|name| NODE.contains(&name));
+    (is_of_node && !NODE.contains(&folder)).then(|| format!("src/{folder} is no part of a node, but {dependency} is"))
+}
+
+#[test]
+fn dependencies_only_descend() {
+    let mut complaints = Vec::new();
+    for (folder, manifest) in crates() {
+        complaints.extend(dependencies(&manifest).filter_map(|(name, _)| dependency_complaint(&folder, name)));
+    }
+    report(complaints);
+    for (folder, dependency) in [("api", "quorate-raft"), ("service", "openraft"), ("edge", "quorate-runtime")] {
+        assert!(dependency_complaint(folder, dependency).is_some(), "{folder} → {dependency}");
+    }
+}
+
+#[test]
+fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
+    let root = manifest("Cargo.toml");
+    let members = root["workspace"]["default-members"].as_array().expect("a list");
+    let members: BTreeSet<&str> = members.iter().filter_map(Value::as_str).collect();
+    let mut complaints = Vec::new();
+    for (folder, manifest) in crates() {
+        let name = format!("quorate-{folder}");
+        if manifest["package"]["name"].as_str() != Some(&name) {
+            complaints.push(format!("the crate in src/{folder} is not called {name}"));
+        }
+        if !members.contains(format!("src/{folder}").as_str()) {
+            complaints.push(format!("src/{folder} is not among the default-members: `cargo test` would leave it out"));
+        }
+        if root["profile"]["dev"]["package"].get(&name).is_none() {
+            complaints.push(format!("{name} is not in [profile.dev.package]: every test build would optimise it"));
+        }
+    }
+    report(complaints);
+}
+
+#[test]
+fn no_release_has_the_code_that_tests_share() {
+    let names_testing = |features: &Value| features.to_string().contains("testing\"");
+    let mut complaints = Vec::new();
+    for (folder, manifest) in crates().into_iter().chain([("..".to_owned(), manifest("Cargo.toml"))]) {
+        let features = manifest.get("features").and_then(Value::as_table).into_iter().flatten();
+        let features = features.filter(|(name, _)| *name != "testing");
+        for (name, _) in dependencies(&manifest).chain(features).filter(|(_, value)| names_testing(value)) {
+            complaints.push(format!("src/{folder}: {name} turns on `testing`, which only a dev-dependency may"));
+        }
+    }
+    report(complaints);
+}
