@@ -349,11 +349,11 @@ def comparison(found: Found) -> list[tuple[bool, str]]:
         return []
     first, last, rows = samples[0], samples[-1], found.setting["rows"]
     seconds = last.at - first.at
-    judged = [(seconds <= COMPARED_S * max(1.0, rows / 1e6), f"compared: {rows} rows in {seconds:.0f} s")]
+    verdicts = [(seconds <= COMPARED_S * max(1.0, rows / 1e6), f"compared: {rows} rows in {seconds:.0f} s")]
     for name, used in last.processor_s.items():
         share = (used - first.processor_s.get(name, 0)) / seconds
-        judged.append((name == "database" or share <= SHARE, f"cheap: meanwhile, {name} took {share:.1%} of a core"))
-    return judged
+        verdicts.append((name == "database" or share <= SHARE, f"cheap: meanwhile, {name} took {share:.1%} of a core"))
+    return verdicts
 
 
 def verdict(found: Found) -> list[tuple[bool, str]]:
@@ -361,28 +361,28 @@ def verdict(found: Found) -> list[tuple[bool, str]]:
     samples = within(found, "changing")
     if len(samples) < 4 or found.prober is None:
         return [(False, "the run did not come as far as the changes")]
-    judged = comparison(found)
+    verdicts = comparison(found)
     rate, wanted = found.changed / (samples[-1].at - samples[0].at), found.setting["rate"]
     behind = found.behind_s
     said = "was still behind after minutes" if behind is None else f"had all of it {behind:.2f} s after the last commit"
     kept_up = behind is not None and behind <= BEHIND_S and rate >= 0.99 * wanted
-    judged.append((kept_up, f"kept up: {rate:.0f} rows changed a second of {wanted} wanted; the cluster {said}"))
+    verdicts.append((kept_up, f"kept up: {rate:.0f} rows changed a second of {wanted} wanted; the cluster {said}"))
     middle = samples[len(samples) // 2].at
     for name in samples[-1].memory:
         first = max(one.memory.get(name, 0) for one in samples if one.at <= middle)
         second = max(one.memory.get(name, 0) for one in samples if one.at > middle)
         flat = second <= max(first * GROWTH, first + GROWTH_BYTES)
-        judged.append((flat, f"flat memory: {name} had {first >> 20} MiB in the first half, and {second >> 20} in the second"))
+        verdicts.append((flat, f"flat memory: {name} had {first >> 20} MiB in the first half, and {second >> 20} in the second"))
     for name in ("quiet", "changing"):
         taken = found.prober.between(*found.spans[name])
         if taken:
             p99 = quantile(taken, 0.99)
-            judged.append((p99 <= FRESH_MS, f"fresh while {name}: {p99:.1f} ms from commit to decision (p99)"))
+            verdicts.append((p99 <= FRESH_MS, f"fresh while {name}: {p99:.1f} ms from commit to decision (p99)"))
         else:
-            judged.append((False, f"fresh while {name}: nothing was seen"))
+            verdicts.append((False, f"fresh while {name}: nothing was seen"))
     if found.differences is not None:
-        judged.append((not found.differences, f"equal: {found.differences or 'a comparison of every row found no difference'}"))
-    return judged
+        verdicts.append((not found.differences, f"equal: {found.differences or 'a comparison of every row found no difference'}"))
+    return verdicts
 
 
 def text(found: Found) -> str:
@@ -453,9 +453,9 @@ def main() -> None:
             if arguments.json:
                 samples = [vars(one) for one in found.samples]
                 Path(arguments.json).write_text(json.dumps({"setting": found.setting, "samples": samples}, indent=1))
-    judged = verdict(found)
-    print("\n" + "\n".join(f"{'holds' if holds else 'FAILS'}: {what}" for holds, what in judged), flush=True)
-    sys.exit(0 if all(holds for holds, _ in judged) else 1)
+    verdicts = verdict(found)
+    print("\n" + "\n".join(f"{'holds' if holds else 'FAILS'}: {what}" for holds, what in verdicts), flush=True)
+    sys.exit(0 if all(holds for holds, _ in verdicts) else 1)
 
 
 if __name__ == "__main__":

@@ -494,9 +494,9 @@ def main() -> None:
             if arguments.json:
                 samples = [vars(one) for one in found.samples]
                 Path(arguments.json).write_text(json.dumps({"setting": found.setting, "samples": samples}, indent=1))
-    judged = list(verdict(found))
-    print("\n" + "\n".join(f"{'holds' if holds else 'FAILS'}: {what}" for holds, what in judged), flush=True)
-    sys.exit(0 if all(holds for holds, _ in judged) else 1)
+    verdicts = list(verdict(found))
+    print("\n" + "\n".join(f"{'holds' if holds else 'FAILS'}: {what}" for holds, what in verdicts), flush=True)
+    sys.exit(0 if all(holds for holds, _ in verdicts) else 1)
 
 
 if __name__ == "__main__":

@@ -142,8 +142,15 @@ fn the_crates_of_a_node_log_under_the_targets_that_operators_know() {
 
 #[test]
 fn unit_tests_lie_inline_or_in_a_module_called_tests() {
-    let is_astray = |name: &String| name.ends_with("_tests.rs") || name.contains("_tests/") || name.ends_with("/tests/mod.rs");
-    report(files("src", "rs").into_iter().filter(is_astray).map(|name| format!("{name}: belongs in or below tests.rs")).collect());
+    let is_astray =
+        |name: &String| name.ends_with("_tests.rs") || name.contains("_tests/") || name.ends_with("/tests/mod.rs");
+    report(
+        files("src", "rs")
+            .into_iter()
+            .filter(is_astray)
+            .map(|name| format!("{name}: belongs in or below tests.rs"))
+            .collect(),
+    );
 }
 
 #[test]

@@ -95,7 +95,7 @@ class Articles:
         )
         if answer.permissionship != CheckPermissionResponse.PERMISSIONSHIP_HAS_PERMISSION:
             raise PermissionError(f"{author} may not change {article}")
-        # Together, as in one transaction: content without its zookie would be content that nobody can judge.
+        # Together, as in one transaction: content without its zookie would be content that nobody can check.
         self._versions[article] = (text, answer.zookie.token)
 
     def show(self, article, author):

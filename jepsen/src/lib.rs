@@ -1,8 +1,8 @@
-//! Tests a cluster of real processes by fault injection, and judges what it answered.
+//! Tests a cluster of real processes by fault injection, and checks what it answered.
 //!
 //! A run makes a *history* (every request and its answer, with times of one clock) and a *log* (what the cluster
 //! reports as committed). [`check`] compares both with the consistency contract, by an oracle of its own. Nothing here
-//! links the product: an oracle that shares code with what it judges repeats its mistakes.
+//! links the product: an oracle that shares code with what it checks repeats its mistakes.
 
 pub mod check;
 pub mod cluster;

@@ -1,6 +1,6 @@
-//! The command line: run a test, or judge again what an earlier run recorded.
+//! The command line: run a test, or check again what an earlier run recorded.
 //!
-//! Exit codes: 0 valid, 1 invalid, 2 unknown, 3 there was no run to judge. Of `mutants`: 0 if every bug was caught, else 1.
+//! Exit codes: 0 valid, 1 invalid, 2 unknown, 3 there was no run to check. Of `mutants`: 0 if every bug was caught, else 1.
 
 mod mutants;
 
@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_jepsen::check::{Record, RunResult, Thresholds, Validity, Verdict, judge, mutants_of};
+use quorate_jepsen::check::{Record, RunResult, Thresholds, Validity, Verdict, mutants_of, verify};
 use quorate_jepsen::cluster::{Capabilities, Regions, sweep, system};
 use quorate_jepsen::history::FaultKind;
 use quorate_jepsen::nemesis::{least, least_faults, schedule, spaced};
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::mutants::Mutants;
 
-/// There was no run to judge.
+/// There was no run to check.
 const NO_RUN: u8 = 3;
 
 #[derive(Parser)]
@@ -36,13 +36,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Form a cluster, put it under load and faults, judge what it answered. Of an option that is given twice the last one
+    /// Form a cluster, put it under load and faults, check what it answered. Of an option that is given twice the last one
     /// counts.
     #[command(args_override_self = true)]
     Run(Run),
     /// Run against each of the bugs that can be built into the binary; each must be caught by the property it breaks.
     Mutants(Mutants),
-    /// Judge once more what a run recorded in DIR.
+    /// Check once more what a run recorded in DIR.
     Check {
         /// The folder of the run.
         dir: PathBuf,
@@ -172,14 +172,14 @@ fn again(folder: &Path, lies: usize, expect: Option<Expect>) -> ExitCode {
 
 /// Checks that the checkers find lies in this very record, which must be clean.
 fn tell_lies(record: &Record, count: usize) -> ExitCode {
-    if judge(record).valid == Validity::Invalid {
+    if verify(record).valid == Validity::Invalid {
         return no_run("a record with violations in it is not one to tell lies in");
     }
     let mut lies = mutants_of(record);
     lies.shuffle(&mut StdRng::seed_from_u64(record.settings.seed));
     lies.truncate(count);
     let told = lies.len();
-    let missed: Vec<_> = lies.into_iter().filter(|lie| judge(&lie.tell(record)).valid != Validity::Invalid).collect();
+    let missed: Vec<_> = lies.into_iter().filter(|lie| verify(&lie.tell(record)).valid != Validity::Invalid).collect();
     println!("{} of {told} lies were found", told - missed.len());
     for lie in &missed {
         println!("not found: {lie:?}");
@@ -374,18 +374,18 @@ fn thresholds(expect: Expect, extent: &Extent, ground: &Capabilities, faults: &[
 }
 
 fn conclude(folder: &Path, record: &Record) -> ExitCode {
-    let judgement = judge(record);
-    say(record, &judgement);
-    match report::write(folder, record, &judgement) {
+    let run_result = verify(record);
+    say(record, &run_result);
+    match report::write(folder, record, &run_result) {
         Ok(()) => println!("report: {}", folder.join("report.html").display()),
-        // The judgement stands, whether or not it can be shown.
+        // The verdict stands, whether or not it can be shown.
         Err(error) => eprintln!("the report is not complete: {error}"),
     }
-    ExitCode::from(judgement.valid.exit_code())
+    ExitCode::from(run_result.valid.exit_code())
 }
 
-fn say(record: &Record, judgement: &RunResult) {
-    for verdict in &judgement.verdicts {
+fn say(record: &Record, run_result: &RunResult) {
+    for verdict in &run_result.verdicts {
         let undecided =
             if verdict.undecided > 0 { format!(", {} undecided", verdict.undecided) } else { String::new() };
         println!(
@@ -398,19 +398,19 @@ fn say(record: &Record, judgement: &RunResult) {
             println!("          {} (operations {:?})", anomaly.what, anomaly.operations);
         }
     }
-    let counts: Vec<String> = judgement.counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
+    let counts: Vec<String> = run_result.counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
     println!("seen: {}", counts.join(", "));
-    for short in &judgement.shortfalls {
+    for short in &run_result.shortfalls {
         println!("too few: {} {}, and {} are needed", short.what, short.seen, short.needed);
     }
     if let Some(why) = &record.settings.incomplete {
         println!("the end of the run is not known: {why}");
     }
-    let sum = |of: fn(&Verdict) -> u64| judgement.verdicts.iter().map(of).sum::<u64>();
-    let seen = |what: &str| judgement.counts.get(what).copied().unwrap_or_default();
+    let sum = |of: fn(&Verdict) -> u64| run_result.verdicts.iter().map(of).sum::<u64>();
+    let seen = |what: &str| run_result.counts.get(what).copied().unwrap_or_default();
     println!(
         "{:?} (seed {}): {} writes, {} checks, {} violations in {} opportunities",
-        judgement.valid,
+        run_result.valid,
         record.settings.seed,
         seen("writes"),
         seen("checks"),

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_jepsen::check::{Property, Record, RunResult, Thresholds, judge};
+use quorate_jepsen::check::{Property, Record, RunResult, Thresholds, verify};
 use quorate_jepsen::cluster::{Capabilities, Regions, system};
 use quorate_jepsen::nemesis::possible;
 use quorate_jepsen::report::{self, ControlRow, MUTANTS as TABLES, MutantRow, MutantRun, MutantTable};
@@ -48,7 +48,7 @@ pub(super) struct Mutants {
     quick: bool,
 }
 
-/// Tries to catch each bug, and reports the results. Fails if there was nothing to judge.
+/// Tries to catch each bug, and reports the results. Fails if there was nothing to check.
 pub(super) async fn catch_all(arguments: Mutants, interrupted: CancellationToken) -> Result<ExitCode, String> {
     let mut hunt = Hunt::begin(arguments, interrupted)?;
     hunt.all().await?;
@@ -138,10 +138,10 @@ impl Hunt {
         }
         let all = self.arguments.seeds;
         for seed in (self.arguments.seed..).take(usize::from(all.unwrap_or(self.arguments.tries))) {
-            let (record, judgement) = self.run(mutant.plan, seed, Some(mutant)).await?;
+            let (record, run_result) = self.run(mutant.plan, seed, Some(mutant)).await?;
             let run = MutantRun {
                 seed,
-                broken: broken(&judgement),
+                broken: broken(&run_result),
                 seconds: record.settings.seconds,
                 incomplete: record.settings.incomplete.clone(),
             };
@@ -157,12 +157,12 @@ impl Hunt {
     /// Runs the same plan without any bug, which must pass.
     async fn control(&self, plan: Plan, wanted: &[&Mutant]) -> Result<ControlRow, String> {
         let seed = self.arguments.seed;
-        let (record, judgement) = self.run(plan, seed, None).await?;
-        let broken = broken(&judgement);
+        let (record, run_result) = self.run(plan, seed, None).await?;
+        let broken = broken(&run_result);
         eprintln!("without a bug, {:?}, seed {seed}: {broken:?}", plan.faults);
         let of = wanted.iter().filter(|mutant| mutant.plan == plan).map(|mutant| mutant.id.to_owned()).collect();
         let incomplete = record.settings.incomplete.clone();
-        let too_few = judgement.shortfalls.iter().map(|short| format!("{} {}", short.seen, short.what)).collect();
+        let too_few = run_result.shortfalls.iter().map(|short| format!("{} {}", short.seen, short.what)).collect();
         Ok(ControlRow { of, seed, seconds: record.settings.seconds, broken, too_few, incomplete })
     }
 
@@ -216,12 +216,12 @@ impl Hunt {
             versions: vec![("commit".to_owned(), self.table.commit.clone())],
         };
         let record = run(&options, self.interrupted.clone()).await.map_err(|error| error.to_string())?;
-        let judgement = judge(&record);
-        report::write(&folder, &record, &judgement).map_err(|error| error.to_string())?;
-        Ok((record, judgement))
+        let run_result = verify(&record);
+        report::write(&folder, &record, &run_result).map_err(|error| error.to_string())?;
+        Ok((record, run_result))
     }
 }
 
-fn broken(judgement: &RunResult) -> Vec<Property> {
-    judgement.verdicts.iter().filter(|verdict| verdict.violations > 0).map(|verdict| verdict.property).collect()
+fn broken(run_result: &RunResult) -> Vec<Property> {
+    run_result.verdicts.iter().filter(|verdict| verdict.violations > 0).map(|verdict| verdict.property).collect()
 }

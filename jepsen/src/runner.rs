@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::check::{Property, Record, RecordError, Settings, Thresholds, judge};
+use crate::check::{Property, Record, RecordError, Settings, Thresholds, verify};
 use crate::cluster::{Capabilities, Cluster, ClusterError, NodeStatus, Plan, Postgres, Regions, SourceLocation};
 use crate::history::{FaultKind, FaultRecord, LogEntry, Operation, Outcome, Request, Row, Store};
 use crate::monitor::Monitor;
@@ -326,7 +326,7 @@ async fn overtime(thresholds: &Thresholds, faults: &Mutex<Vec<FaultRecord>>) {
 }
 
 /// Whether a property of `looks_for` is broken in what happened so far, up to some index. This only decides when a run
-/// may end; its result is judged by the whole record.
+/// may end; its result is checked by the whole record.
 async fn is_seen(stage: &RunContext, options: &Options, lookout: &Monitor) -> bool {
     let statuses = stage.cluster.statuses().await;
     let Some((node, status)) = statuses.into_iter().max_by_key(|(_, status)| status.applied) else { return false };
@@ -356,8 +356,8 @@ async fn is_seen(stage: &RunContext, options: &Options, lookout: &Monitor) -> bo
     let elsewhere = None;
     let record = Record { settings, operations, log, watches, chain, faults, footprints, edges, rows, elsewhere };
     let record = record.divided(logs.elsewhere);
-    let Ok(judgement) = tokio::task::spawn_blocking(move || judge(&record)).await else { return false };
-    options.looks_for.iter().any(|property| judgement.of(*property).is_some_and(|verdict| verdict.violations > 0))
+    let Ok(run_result) = tokio::task::spawn_blocking(move || verify(&record)).await else { return false };
+    options.looks_for.iter().any(|property| run_result.of(*property).is_some_and(|verdict| verdict.violations > 0))
 }
 
 /// Waits until the source is stored to its end, then ends the connectors: from then on only requests write. If that

@@ -49,7 +49,7 @@ struct Chain {
 
 struct Simulation {
     random: StdRng,
-    /// States by index, each with the time since when it is the latest, and with who is judged by what.
+    /// States by index, each with the time since when it is the latest, and with who is checked by what.
     states: Vec<(u64, u64, State, ActiveSchemas)>,
     operations: Vec<Operation>,
     log: Vec<LogEntry>,
@@ -95,7 +95,7 @@ pub(crate) fn clean(seed: u64, operations_each: usize) -> Record {
     };
     simulation.set_up();
     slots.into_iter().for_each(|slot| simulation.operate(slot));
-    // Not in all of them: every lie in a record costs another judgement of the whole.
+    // Not in all of them: every lie in a record costs another verdict of the whole.
     if seed.is_multiple_of(4) {
         simulation.roll_out();
     }
@@ -163,11 +163,11 @@ impl Simulation {
         self.operations.push(Operation { index, process, workload, node, store, start, end, request, outcome });
     }
 
-    /// Adds a state of the log, with its `judges`. Returns its index.
-    fn commit(&mut self, at: u64, state: State, judges: ActiveSchemas) -> u64 {
+    /// Adds a state of the log, with its `active_schemas`. Returns its index.
+    fn commit(&mut self, at: u64, state: State, active_schemas: ActiveSchemas) -> u64 {
         // Entries that are no changes take indexes too.
         let index = self.latest().0 + self.random.random_range(1..3);
-        self.states.push((index, at, state, judges));
+        self.states.push((index, at, state, active_schemas));
         index
     }
 
@@ -190,7 +190,7 @@ impl Simulation {
         key: Option<String>,
     ) -> Option<u64> {
         let write = Write { op: self.name(), only_if, updates, idempotency_key: key };
-        let (_, _, mut state, judges) = self.latest().clone();
+        let (_, _, mut state, active_schemas) = self.latest().clone();
         let request = Request::Write(write.clone());
         if !state.accepts(&write) {
             let failure = Failure { reason: Failure::PRECONDITION.to_owned(), message: String::new() };
@@ -207,7 +207,7 @@ impl Simulation {
         }
         let effect = state.effect_of(&write.updates);
         state.apply(&write.updates);
-        let index = self.commit(slot.at, state, judges);
+        let index = self.commit(slot.at, state, active_schemas);
         if !effect.is_empty() {
             self.log.push(LogEntry { index, op: Some(write.op), updates: effect, schema: false });
         }
@@ -394,19 +394,19 @@ impl Simulation {
         });
         let first = floors.fold(asked, usize::max);
         let chosen = if matches!(mode, Mode::Exact(_)) { first } else { self.random.random_range(first..=last) };
-        let (index, _, state, judges) = &self.states[chosen];
-        (*index, state.clone(), judges.clone())
+        let (index, _, state, active_schemas) = &self.states[chosen];
+        (*index, state.clone(), active_schemas.clone())
     }
 
     fn check(&mut self, slot: Slot, workload: Workload, mode: Mode, questions: &[&str]) -> u64 {
         let questions: Vec<Relationship> = questions.iter().map(|text| Relationship::of(text)).collect();
         let kinds: Vec<&str> = questions.iter().map(|question| question.kind.as_str()).collect();
-        let (index, state, judges) = self.state(slot, mode, &kinds);
+        let (index, state, active_schemas) = self.state(slot, mode, &kinds);
         // Only expirations depend on the time of the question.
         let time = (workload == Workload::Expiration).then_some(BEGUN_MS + slot.at / MS);
         let said = questions.iter().map(|question| {
             let terms = Qualifiers { time, ..question.terms };
-            let rules = Rules::version(judges.of_check(question));
+            let rules = Rules::version(active_schemas.of_check(question));
             decide(&state, rules, &Relationship { terms, ..question.clone() })
         });
         let said: Vec<Decision> = said.collect();
@@ -424,9 +424,9 @@ impl Simulation {
     }
 
     fn content_check(&mut self, slot: Slot, workload: Workload, question: &str) -> u64 {
-        let (index, state, judges) = self.state(slot, Mode::Full, &[]);
+        let (index, state, active_schemas) = self.state(slot, Mode::Full, &[]);
         let question = Relationship::of(question);
-        let rules = Rules::version(judges.of_check(&question));
+        let rules = Rules::version(active_schemas.of_check(&question));
         let allowed = vec![decide(&state, rules, &question) == Decision::Allowed];
         let answer = Answer::Decided { index, beside: ReadMetadata::default(), allowed };
         self.push(slot, workload, Request::ContentCheck { question }, Outcome::Ok(answer));

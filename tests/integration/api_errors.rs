@@ -310,7 +310,7 @@ async fn what_is_not_refused_does_what_it_says() {
         assert_eq!(stranger.status().await.unwrap_err().code(), code);
     }
 
-    // Preconditions are judged on the state before the updates of the same request.
+    // Preconditions are checked on the state before the updates of the same request.
     let twice = vec![must(Operation::MustNotMatch, filter("document:d"))];
     write_if_on(&client, twice.clone(), "document:d#viewer@user:u").await.unwrap();
     assert_eq!(

@@ -23,7 +23,8 @@ const MAX_COMBINATIONS: usize = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 async fn cases_of_other_projects_hold_in_every_way_to_ask() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let cases = read_folder(Path::new(&folder));
     let cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
@@ -107,7 +108,7 @@ impl Site {
 
 /// What the ways to ask do not agree on, of more checks than were asserted; the single check has the word.
 async fn agree(asker: &Asker, case: &Case) -> Result<Vec<String>, String> {
-    let assertions = asker.judged(case.combinations(MAX_COMBINATIONS)).await?;
+    let assertions = asker.decided(case.combinations(MAX_COMBINATIONS)).await?;
     let mut wrong = Vec::new();
     for way in QUERY_METHODS {
         let found = asker.wrong(way, &assertions).await;

@@ -311,7 +311,7 @@ async fn relationships_follow_a_database_through_crashes() {
     let verified = bench.run(&["verify"]).await;
     assert_eq!(verified.code, Some(0), "{verified:?}");
     let last = bench.postgres.sql("INSERT INTO passes (person) VALUES ('last') RETURNING id");
-    let revoked = bench.passes.judge(&format!("pass:{last}#holder@user:last")).await;
+    let revoked = bench.passes.verify(&format!("pass:{last}#holder@user:last")).await;
     assert!(revoked > 0, "passes were revoked");
     if seconds.is_none() {
         // The stream brought everything, so a comparison that found something was wrong.

@@ -15,7 +15,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 async fn files_of_another_project_hold() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let entries = std::fs::read_dir(&folder).expect("the folder is readable");
     let paths = entries.map(|entry| entry.expect("the folder is readable").path().display().to_string());
     let mut files: Vec<String> = paths.filter(|path| path.ends_with(".yaml") || path.ends_with(".yml")).collect();
@@ -104,7 +105,7 @@ async fn a_schema_file_may_import_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn schemas_and_folders_are_judged_and_schema_files_may_lie_above() {
+async fn schemas_and_folders_are_checked_and_schema_files_may_lie_above() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -138,7 +139,7 @@ async fn schemas_and_folders_are_judged_and_schema_files_may_lie_above() {
 
 /// A model of several modules, and the tests beside it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn models_of_openfga_are_judged_with_their_tests() {
+async fn models_of_openfga_are_checked_with_their_tests() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

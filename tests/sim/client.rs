@@ -1,5 +1,5 @@
 //! The clients: changes, repeated while their outcome is unknown, and checks in every mode on any node. Their requests
-//! and answers are the history by which the invariants are judged.
+//! and answers are the history by which the invariants are checked.
 
 use std::sync::Arc;
 use std::time::Duration;

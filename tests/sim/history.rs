@@ -1,4 +1,4 @@
-//! The requests of the clients and their answers. The invariants are judged by these and the log alone.
+//! The requests of the clients and their answers. The invariants are checked by these and the log alone.
 
 use std::collections::BTreeMap;
 

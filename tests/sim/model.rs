@@ -46,8 +46,8 @@ pub struct Model {
     pub effects: Vec<Effect>,
     /// The versions of each tuple, with their indexes.
     history: BTreeMap<TupleKey, Vec<(u64, Option<Qualifiers>)>>,
-    /// Which schema judges a check.
-    pub judges: ActiveSchemas,
+    /// Which schema answers a check.
+    pub active_schemas: ActiveSchemas,
     /// Who is denied everything.
     pub suspended: Suspended,
     /// The cluster's time, by index.
@@ -56,7 +56,7 @@ pub struct Model {
     /// The cluster's removals of expired tuples: index, time by which they had expired, and number of tuples.
     pub removals: Vec<(u64, TimestampMs, u64)>,
     /// How many changes had wide filters that were evaluated before the proposal.
-    pub judged: u64,
+    pub prescanned: u64,
     /// How many expired tuples were created anew.
     pub replaced: u64,
     /// How many tuples were renewed after the cluster had found them for removal.
@@ -138,7 +138,7 @@ impl Model {
             {
                 model.suspended.change(entry.index, change);
             }
-            let Some(CommandResult { op, done, count, updates }) = state.judge(&command.body) else { continue };
+            let Some(CommandResult { op, done, count, updates }) = state.decide(&command.body) else { continue };
             let key = command.body.keyed().map(|(_, request)| request.key.as_str().to_owned());
             let repeated = key.as_ref().is_some_and(|key| state.keys.contains(key));
             let done = done && !repeated;
@@ -151,7 +151,7 @@ impl Model {
                 effect.changes = model.write(&mut state, entry.index, updates);
                 if let CommandBody::WriteSchema(write) = &*command.body {
                     state.schema = Some(Revision::new(entry.index));
-                    model.judges.enforce(entry.index, write.text.contains(WITHOUT_BANNED));
+                    model.active_schemas.enforce(entry.index, write.text.contains(WITHOUT_BANNED));
                     effect.changes = vec![(true, SCHEMA.to_owned())];
                 }
             }
@@ -160,17 +160,17 @@ impl Model {
         model
     }
 
-    /// Watchers are notified if another version may judge somebody from then on.
+    /// Watchers are notified if another version may answer somebody from then on.
     fn change_versions(&mut self, state: &mut State, index: u64, change: &ChangeReleases) {
         let mut versions = std::mem::take(&mut state.versions);
-        let came = versions.change(index, change, (state.schema, state.time), |filter| state.is_there(filter));
+        let came = versions.change(index, change, state.schema, state.time, |filter| state.is_there(filter));
         state.versions = versions;
         if let VersionChangeResult::InForce { without_banned } = came {
             state.schema = Some(Revision::new(index));
-            self.judges.enforce(index, without_banned);
+            self.active_schemas.enforce(index, without_banned);
         }
         if !matches!(came, VersionChangeResult::ToNothing) {
-            self.judges.note(index, &state.versions);
+            self.active_schemas.note(index, &state.versions);
             let changes = vec![(true, SCHEMA.to_owned())];
             self.effects.push(Effect { index, op: None, key: None, unasked: true, done: true, count: None, changes });
         }
@@ -178,7 +178,7 @@ impl Model {
 
     /// Counts the cases with expired tuples, before the command changes the state.
     fn note(&mut self, state: &State, index: u64, body: &CommandBody, count: Option<u64>) {
-        self.judged += u64::from(matches!(body, CommandBody::JudgedChange(_)));
+        self.prescanned += u64::from(matches!(body, CommandBody::JudgedChange(_)));
         if let CommandBody::RemoveExpired(remove) = body {
             self.removals.push((index, remove.until, count.unwrap_or(0)));
             let is_renewed = |key: &&TupleKey| state.tuples.get(*key).is_some_and(|it| !is_over(it, remove.until));
@@ -224,7 +224,7 @@ impl Model {
         self.history.keys().filter_map(tuple).collect()
     }
 
-    /// The earliest and the latest time by which an answer from the state at `index` may judge expirations: a node uses
+    /// The earliest and the latest time by which an answer from the state at `index` may check expirations: a node uses
     /// its own clock, or the log's time if its clock is behind.
     pub fn times(&self, index: u64, seen: &Seen) -> [TimestampMs; 2] {
         let cluster = |index: u64| latest(&self.times, index).copied().unwrap_or(0);
@@ -243,7 +243,7 @@ impl Model {
         if self.suspended.has(&question.item().subject.object, index) {
             return [Verdict::Denied; 2];
         }
-        let without_banned = self.judges.without_banned(question, index);
+        let without_banned = self.active_schemas.without_banned(question, index);
         let banned = without_banned && self.tuple(&question.tuple("banned"), index).is_some();
         let viewer = self.tuple(&question.tuple("viewer"), index);
         times.map(|now| match viewer {
@@ -276,7 +276,7 @@ impl CommandResult {
 }
 
 impl State {
-    fn judge(&mut self, body: &CommandBody) -> Option<CommandResult> {
+    fn decide(&mut self, body: &CommandBody) -> Option<CommandResult> {
         match body {
             CommandBody::WriteTuples(write) => {
                 let op = op_of(&write.metadata_json);
@@ -286,11 +286,11 @@ impl State {
             CommandBody::DeleteTuples(delete) => Some(CommandResult::removal(delete, self.removes(delete))),
             CommandBody::DeleteStep(step) => Some(CommandResult::removal(&step.delete, self.removes_some(step, None))),
             CommandBody::JudgedChange(PrescannedChange { change, found }) => {
-                let mut judged = self.judge_found(change, found);
+                let mut result = self.decide_prescanned(change, found);
                 if !self.knows(change, found) {
-                    (judged.done, judged.count, judged.updates) = (false, None, Vec::new());
+                    (result.done, result.count, result.updates) = (false, None, Vec::new());
                 }
-                Some(judged)
+                Some(result)
             }
             CommandBody::WriteSchema(write) => {
                 let op = op_of(&write.text);
@@ -328,8 +328,8 @@ impl State {
         }
     }
 
-    /// The result of a change that was judged before. A step goes no further than that judgement did.
-    fn judge_found(&mut self, change: &TupleChange, found: &PrescanResult) -> CommandResult {
+    /// The result of a change that was checked before. A step goes no further than that verdict did.
+    fn decide_prescanned(&mut self, change: &TupleChange, found: &PrescanResult) -> CommandResult {
         let plain = match change {
             TupleChange::Write(write) => CommandBody::WriteTuples(write.clone()),
             TupleChange::Delete(delete) => CommandBody::DeleteTuples(delete.clone()),
@@ -338,7 +338,7 @@ impl State {
                 return CommandResult::removal(&step.delete, self.removes_some(step, end));
             }
         };
-        self.judge(&plain).expect("a client asked for it")
+        self.decide(&plain).expect("a client asked for it")
     }
 
     /// Whether the findings decide the change: they are complete, or a tuple that matches now is in them or is newer.
@@ -369,13 +369,13 @@ impl State {
         let exists = |update: &TupleUpdate| {
             update.kind == UpdateKind::Create && self.tuples.get(&update.tuple.key).is_some_and(stands)
         };
-        Some(write.schema_revision) == self.versions.judged_by(self.schema)
+        Some(write.schema_revision) == self.versions.validating_schema(self.schema)
             && self.holds(&write.preconditions)
             && !write.updates.iter().any(exists)
     }
 
     fn allows_schema(&self, write: &WriteSchema) -> bool {
-        write.replaces == self.versions.judged_by(self.schema)
+        write.replaces == self.versions.validating_schema(self.schema)
             && !self.versions.is_rolling()
             && self.time >= write.expired_by
             && !write.orphan_guards.iter().any(|guard| self.is_there(guard))

@@ -1,4 +1,4 @@
-//! One run: forms a cluster, works on it under faults, heals it, and judges the results.
+//! One run: forms a cluster, works on it under faults, heals it, and checks the results.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -194,28 +194,29 @@ impl World {
         if !self.until(RECOVERY_MS, &mut None, |_| told().iter().all(|through| *through >= last)) {
             return self.stuck(&format!("watchers were told up to {:?}, not {last}", told()));
         }
-        self.judge(&stores);
+        self.verify(&stores);
     }
 
-    fn judge(&self, stores: &[Clients]) {
+    fn verify(&self, stores: &[Clients]) {
         let (log, clocks) = self.net.observe(|observer| (observer.committed(), observer.clocks.clone()));
-        let judged: Vec<_> = stores
+        let histories: Vec<_> = stores
             .iter()
             .map(|of| (&of.store, of.board.lock(), Model::replay(&log, clocks.clone(), &of.store)))
             .collect();
-        for (_, board, model) in &judged {
-            self.judge_store(board, model, &clocks);
+        for (_, board, model) in &histories {
+            self.verify_store(board, model, &clocks);
         }
-        let judged: Vec<_> = judged.iter().map(|(store, board, model)| (*store, &*board.history, model)).collect();
-        for what in store_isolation::broken(&judged) {
+        let histories: Vec<_> =
+            histories.iter().map(|(store, board, model)| (*store, &*board.history, model)).collect();
+        for what in store_isolation::broken(&histories) {
             self.net.observe(|observer| observer.violation("stores apart", what));
         }
         self.net.count("stores created", stores.len() as u64 - 1);
-        self.net.count("stores deleted", judged.iter().filter(|(.., model)| model.deleted.is_some()).count() as u64);
+        self.net.count("stores deleted", histories.iter().filter(|(.., model)| model.deleted.is_some()).count() as u64);
         self.net.count("terms", self.net.observe(|observer| observer.elections.terms()));
     }
 
-    fn judge_store(&self, board: &Board, model: &Model, clocks: &WallClocks) {
+    fn verify_store(&self, board: &Board, model: &Model, clocks: &WallClocks) {
         let first_seen = self.net.observe(|observer| observer.first_seen());
         let history = &board.history;
         let rates: BTreeMap<usize, u64> = self.nodes.iter().map(|node| (node.id, node.rate)).collect();
@@ -259,7 +260,9 @@ impl World {
             OperationResult::Check { .. } | OperationResult::Change { .. } => false,
         });
         how_many("checks ahead of a rollout", &|op| match &op.did {
-            OperationResult::Check { question, found: Ok((index, _)), .. } => model.judges.is_ahead(question, *index),
+            OperationResult::Check { question, found: Ok((index, _)), .. } => {
+                model.active_schemas.is_ahead(question, *index)
+            }
             OperationResult::Check { .. } | OperationResult::Change { .. } => false,
         });
         how_many("states refused for a suspension", &|op| {
@@ -270,8 +273,8 @@ impl World {
         self.net.count("expired and removed", model.removals.iter().map(|(.., count)| count).sum());
         self.net.count("expired and created anew", model.replaced);
         self.net.count("expired and renewed before the removal", model.renewed);
-        self.net.count("changes judged before", model.judged);
-        self.net.count("schemas", model.judges.schemas());
+        self.net.count("prescanned changes", model.prescanned);
+        self.net.count("schemas", model.active_schemas.schemas());
         self.net.count("streams", board.watched.iter().map(|watched| watched.streams).sum());
     }
 

@@ -1,4 +1,4 @@
-//! The oracle's part about versions of the schema: which are kept, and which judges whom during a rollout.
+//! The oracle's part about versions of the schema: which are kept, and which answers whom during a rollout.
 
 use quorate::model::{Revision, RolloutBy, SchemaVersionId, TimestampMs, TupleFilter};
 use quorate::raft::{ChangeReleases, ReleaseChange};
@@ -9,7 +9,7 @@ use crate::workload::{Question, WITHOUT_BANNED};
 /// The number of equal parts into which a rollout divides all objects.
 const PARTS: u64 = 10_000;
 
-/// A version that judges a part of all objects.
+/// A version that answers a part of all objects.
 #[derive(Debug, Clone, Copy)]
 struct Rolling {
     version: SchemaVersionId,
@@ -19,7 +19,7 @@ struct Rolling {
 }
 
 impl Rolling {
-    fn judges(&self, question: &Question) -> bool {
+    fn covers(&self, question: &Question) -> bool {
         let tuple = question.tuple("viewer");
         let object = match self.by {
             RolloutBy::Subject => tuple.subject.object,
@@ -51,8 +51,8 @@ pub enum VersionChangeResult {
 }
 
 impl Versions {
-    /// The revision that writes are judged by, if the active schema is of the entry at `schema`.
-    pub fn judged_by(&self, schema: Option<Revision>) -> Option<Revision> {
+    /// The revision that writes are answered by, if the active schema is of the entry at `schema`.
+    pub fn validating_schema(&self, schema: Option<Revision>) -> Option<Revision> {
         schema.map(|schema| schema.max(Revision::new(self.stricter_since)))
     }
 
@@ -65,7 +65,8 @@ impl Versions {
         &mut self,
         index: u64,
         ChangeReleases { change, .. }: &ChangeReleases,
-        (schema, time): (Option<Revision>, TimestampMs),
+        schema: Option<Revision>,
+        time: TimestampMs,
         is_there: impl Fn(&TupleFilter) -> bool,
     ) -> VersionChangeResult {
         let is_on_its_way = |rolling: &Option<Rolling>, named| rolling.is_some_and(|it| it.version == named);
@@ -79,7 +80,7 @@ impl Versions {
             ReleaseChange::StartRollout(start) => {
                 let kept = self.kept.iter().find(|(version, _)| *version == start.version);
                 let (Some((version, text)), None) = (kept, self.rolling) else { return VersionChangeResult::ToNothing };
-                let is_outdated = self.judged_by(schema) != start.replaces || time < start.expired_by;
+                let is_outdated = self.validating_schema(schema) != start.replaces || time < start.expired_by;
                 if is_outdated || start.orphan_guards.iter().any(is_there) {
                     return VersionChangeResult::ToNothing;
                 }
@@ -112,7 +113,7 @@ impl Versions {
     }
 }
 
-/// Which version judged whom, at all indexes of a run.
+/// Which version answered whom, at all indexes of a run.
 #[derive(Default)]
 pub struct ActiveSchemas {
     /// Whether the active schema excludes banned users.
@@ -134,15 +135,15 @@ impl ActiveSchemas {
         self.in_force.len() as u64
     }
 
-    /// Whether a check at `index` is judged by a version that is not active yet.
+    /// Whether a check at `index` is answered by a version that is not active yet.
     pub fn is_ahead(&self, question: &Question, index: u64) -> bool {
-        latest(&self.rolling, index).copied().flatten().is_some_and(|rolling| rolling.judges(question))
+        latest(&self.rolling, index).copied().flatten().is_some_and(|rolling| rolling.covers(question))
     }
 
-    /// Whether the version that judges the question at `index` excludes banned users.
+    /// Whether the version that answers the question at `index` excludes banned users.
     pub fn without_banned(&self, question: &Question, index: u64) -> bool {
         let rolling = latest(&self.rolling, index).copied().flatten();
-        match rolling.filter(|rolling| rolling.judges(question)) {
+        match rolling.filter(|rolling| rolling.covers(question)) {
             Some(rolling) => rolling.without_banned,
             None => latest(&self.in_force, index).copied().unwrap_or(false),
         }

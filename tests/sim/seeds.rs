@@ -55,7 +55,7 @@ const NEEDED: [&str; 31] = [
     "answers that hang on time",
     "bounded answers of learners",
     "bounded reads refused",
-    "changes judged before",
+    "prescanned changes",
     "checks ahead of a rollout",
     "checks that wait",
     "deletions gone on with",

@@ -85,7 +85,7 @@ impl Clients {
             if !is_over {
                 self.say(&lines);
                 if self.net.random(|rng| rng.random_bool(0.1)) {
-                    // The new schema makes the cluster judge the rows again.
+                    // The new schema makes the cluster answer the rows again.
                     let op = self.number();
                     let number = self.net.random(|rng| rng.random_range(0..2));
                     let _ = self.send(op, &schema(number, op)).await;

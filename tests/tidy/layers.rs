@@ -109,10 +109,23 @@ fn files_know_their_module() {
 
 #[test]
 fn layers_descend_and_leaves_stay_leaves() {
-    for (from, to) in [("engine", "schema"), ("store", "model"), ("schema", "text_encoding"), ("enforcement", "model"), ("store", "store")] {
+    for (from, to) in [
+        ("engine", "schema"),
+        ("store", "model"),
+        ("schema", "text_encoding"),
+        ("enforcement", "model"),
+        ("store", "store"),
+    ] {
         assert_eq!(may_import(from, to), Ok(()), "{from} → {to}");
     }
-    for (from, to) in [("graph", "engine"), ("schema", "store"), ("store", "schema"), ("model", "enforcement"), ("enforcement", "store"), ("engine", "somewhere")] {
+    for (from, to) in [
+        ("graph", "engine"),
+        ("schema", "store"),
+        ("store", "schema"),
+        ("model", "enforcement"),
+        ("enforcement", "store"),
+        ("engine", "somewhere"),
+    ] {
         assert!(may_import(from, to).is_err(), "{from} → {to}");
     }
 }

@@ -48,7 +48,7 @@ fn is_expected(failure: &Failure, operation: &Operation, floors: &Floors) -> boo
             Failure::KEY_REUSED => write.idempotency_key.is_some(),
             _ => OF_CHANGES.contains(&reason),
         },
-        // The check of versions judges whether this reason was right.
+        // The check of versions answers whether this reason was right.
         Request::Schema { .. } => OF_CHANGES.contains(&reason) || reason == Failure::WRONG_STATE,
         Request::Version { .. } => OF_CHANGES.contains(&reason) || failure.is_of_versions(),
         Request::Floors { .. } | Request::Suspension { .. } => OF_CHANGES.contains(&reason),
@@ -59,11 +59,11 @@ fn is_expected(failure: &Failure, operation: &Operation, floors: &Floors) -> boo
         | Request::Subjects { mode, .. }
         | Request::Expand { mode, .. } => match (reason, mode) {
             (Failure::EXPIRED, Mode::Exact(_)) => true,
-            // The check of suspensions judges whether this refusal was right.
+            // The check of suspensions checks whether this refusal was right.
             (Failure::SUSPENDED, Mode::Exact(_)) => operation.workload == Workload::Suspension,
             // The later pages are of the first page's state, and another node may have no history.
             (Failure::EXPIRED, _) => operation.request.is_paged(),
-            // The checks of versions and of floors judge whether these refusals were right.
+            // The checks of versions and of floors answer whether these refusals were right.
             (Failure::UNKNOWN_VERSION, _) => matches!(operation.request, Request::Pinned { .. }),
             (Failure::BELOW_FLOOR, _) => above(floors, operation).is_some(),
             (_, _) => false,

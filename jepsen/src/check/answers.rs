@@ -1,4 +1,4 @@
-//! Checks that an answer is the oracle's, on one state and under the version of the schema that judges there. All its
+//! Checks that an answer is the oracle's, on one state and under the version of the schema that answers there. All its
 //! parts are compared with the same state, so an answer that mixes two states is wrong unless both agree.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::oracle::{
     ActiveSchemas, DIVIDED, Decision, Rules, State, VERSIONS, decide, members, resources, users, wrong_leaves,
 };
 
-/// What an answer is compared with: a state, and who may be judged by which version of the schema.
+/// What an answer is compared with: a state, and who may be answered by which version of the schema.
 pub(super) struct Truth<'a> {
     pub(super) state: &'a State,
     pub(super) schemas: &'a Schemas<'a>,
@@ -23,7 +23,7 @@ pub(super) struct Truth<'a> {
 pub(super) struct Verdicts {
     /// On all answers.
     pub(super) answers: Verdict,
-    /// On answers that depend on which version of the schema judges.
+    /// On answers that depend on which version of the schema answers.
     pub(super) versions: Verdict,
 }
 
@@ -42,12 +42,12 @@ impl Truth<'_> {
         if found.len() == 1 { found.pop_first() } else { None }
     }
 
-    /// The versions that may judge a list that is asked for an object.
+    /// The versions that may answer a list that is asked for an object.
     fn of_list(&self, object: (&str, &str)) -> BTreeSet<usize> {
-        self.schemas.judges.iter().map(|judges| judges.of_list(object)).collect()
+        self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_list(object)).collect()
     }
 
-    /// The versions that may judge a question of a request.
+    /// The versions that may answer a question of a request.
     fn of_question(&self, request: &Request, question: &Relationship) -> BTreeSet<usize> {
         match request {
             Request::Pinned { version, .. } => self.schemas.named(version).into_iter().collect(),
@@ -61,17 +61,19 @@ impl Truth<'_> {
             | Request::List { .. }
             | Request::Resources { .. }
             | Request::Subjects { .. }
-            | Request::Expand { .. } => self.schemas.judges.iter().map(|judges| judges.of_check(question)).collect(),
+            | Request::Expand { .. } => {
+                self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_check(question)).collect()
+            }
         }
     }
 
-    /// Whether an answer about objects of a type depends on which version judges.
+    /// Whether an answer about objects of a type depends on which version answers.
     fn is_divided<T: Ord>(&self, kind: &str, decide: impl Fn(&State, &Rules) -> T) -> bool {
         kind == DIVIDED && self.agreed(&(0..VERSIONS).collect(), decide).is_none()
     }
 
-    /// Judges one answer.
-    pub(super) fn judge(&self, verdicts: &mut Verdicts, operation: &Operation) {
+    /// Checks one answer.
+    pub(super) fn verify(&self, verdicts: &mut Verdicts, operation: &Operation) {
         let Some(answer) = operation.answer() else { return };
         match (&operation.request, answer) {
             (
@@ -89,7 +91,7 @@ impl Truth<'_> {
                 all_of(&mut verdicts.answers, operation, *index, relationships, &right);
             }
             (Request::Resources { kind, permission, user, .. }, Answer::Found { index: Some(index), ids, .. }) => {
-                let found = |state: &State, rules: &Rules| resources(state, rules, (kind, permission), user);
+                let found = |state: &State, rules: &Rules| resources(state, rules, kind, permission, user);
                 self.list(verdicts, operation, *index, ids, ("user", user), found);
             }
             (Request::Subjects { kind, id, permission, .. }, Answer::Found { index: Some(index), ids, .. }) => {
@@ -137,7 +139,7 @@ impl Truth<'_> {
             Request::List { kind, id, .. } => Some(self.state.list(kind, id.as_deref()).is_empty()),
             Request::Resources { kind, permission, user, .. } => {
                 let versions = self.of_list(("user", user));
-                self.agreed(&versions, |state, rules| resources(state, rules, (kind, permission), user).is_empty())
+                self.agreed(&versions, |state, rules| resources(state, rules, kind, permission, user).is_empty())
             }
             Request::Subjects { kind, id, permission, .. } => {
                 let versions = self.of_list((kind, id));
@@ -178,7 +180,7 @@ impl Truth<'_> {
             let what = || format!("{question} at {index} is {right:?}, and {} said {said:?}", who(operation));
             verdicts.answers.expect(said == right, &[operation.index], what);
             if self.is_divided(&question.kind, |state, rules| decide(state, rules, question)) {
-                let what = || format!("{}, where {}", what(), self.who_judges(&versions));
+                let what = || format!("{}, where {}", what(), self.describe_versions(&versions));
                 verdicts.versions.expect(said == right, &[operation.index], what);
             }
         }
@@ -198,7 +200,7 @@ impl Truth<'_> {
         at(earliest).filter(|right| at(latest) == Some(*right))
     }
 
-    /// Compares ids with those that the version that judges `asked_for` finds.
+    /// Compares ids with those that the version that answers `asked_for` finds.
     fn list(
         &self,
         verdicts: &mut Verdicts,
@@ -220,15 +222,15 @@ impl Truth<'_> {
                 format!(
                     "{:?} at {index}, by {who}, is {right:?}, where {}",
                     operation.request,
-                    self.who_judges(&versions)
+                    self.describe_versions(&versions)
                 )
             });
         }
     }
 
-    fn who_judges(&self, versions: &BTreeSet<usize>) -> String {
-        let judges: Vec<&ActiveSchemas> = self.schemas.judges.iter().collect();
-        format!("version {versions:?} judges; there are {judges:?}")
+    fn describe_versions(&self, versions: &BTreeSet<usize>) -> String {
+        let active_schemas: Vec<&ActiveSchemas> = self.schemas.active_schemas.iter().collect();
+        format!("version {versions:?} answers; there are {active_schemas:?}")
     }
 }
 
@@ -257,7 +259,7 @@ fn all_of<T: Ord + Clone + std::fmt::Debug>(
     is_right
 }
 
-/// Only an empty answer may name no index. The replay judges which state it can be of.
+/// Only an empty answer may name no index. The replay checks which state it can be of.
 fn without_index<T>(verdict: &mut Verdict, operation: &Operation, said: &[T]) {
     if !said.is_empty() {
         verdict.violation(&[operation.index], format!("{} things were found, of no state", said.len()));

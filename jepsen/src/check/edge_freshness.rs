@@ -1,4 +1,4 @@
-//! Checks that edges are as fresh as requested. The replay judges whether their answers are right at their index.
+//! Checks that edges are as fresh as requested. The replay checks whether their answers are right at their index.
 
 use super::real_time_order::at_least;
 use super::timeline::Timeline;

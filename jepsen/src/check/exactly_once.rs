@@ -1,7 +1,7 @@
 //! Exactly once: an acknowledged change is in the log once, at the index of its answer; a change that certainly failed
 //! is not in it; and no change is there that nobody asked for.
 //!
-//! An acknowledged write that changed nothing is not in the log. The replay judges whether it had nothing to change.
+//! An acknowledged write that changed nothing is not in the log. The replay checks whether it had nothing to change.
 
 use super::timeline::changes;
 use super::{Property, Record, Verdict};

@@ -19,7 +19,7 @@ impl Removals {
         Self { verdict: Verdict::new(Property::Expiration), grace_ms: record.settings.expired_grace_ms }
     }
 
-    /// Judges a removal in the log, and applies it to `state`. `known` is a moment at which somebody knew of it.
+    /// Checks a removal in the log, and applies it to `state`. `known` is a moment at which somebody knew of it.
     pub(super) fn enter(&mut self, state: &mut State, entry: &LogEntry, known: Option<u64>, clocks: &Clocks) {
         let index = entry.index;
         let latest = known.map(|known| clocks.between(known, known).1);
@@ -39,7 +39,7 @@ impl Removals {
         }
     }
 
-    /// Judges the state at the end of the log.
+    /// Checks the state at the end of the log.
     pub(super) fn leave(&mut self, state: &State, record: &Record) {
         // Only the client that writes the last pass, which expires after all others, waits for removals.
         let mut audit = record.operations.iter().filter(|operation| operation.workload == Workload::Audit);

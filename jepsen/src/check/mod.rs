@@ -1,6 +1,6 @@
 //! Checks a recorded run against the consistency contract.
 //!
-//! Each checker judges one property and says how many opportunities there were to break it: a property that was never at risk
+//! Each checker checks one property and says how many opportunities there were to break it: a property that was never at risk
 //! was not tested. Must not know how a run was made; everything is decided from the record, so that it can be decided again.
 
 mod allowed_errors;
@@ -47,5 +47,5 @@ pub use coverage::Shortfall;
 pub use coverage::Thresholds;
 pub use history_mutants::{HistoryMutant, mutants_of};
 pub use run_record::{Record, RecordError, Settings};
-pub use run_result::{RunResult, Validity, judge};
+pub use run_result::{RunResult, Validity, verify};
 pub use verdict::{Anomaly, Property, Verdict};

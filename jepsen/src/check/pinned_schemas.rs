@@ -1,4 +1,4 @@
-//! Versions of the schema that requests name: a released version judges every request that names it; any other is
+//! Versions of the schema that requests name: a released version answers every request that names it; any other is
 //! refused. Both change at one index for all nodes, and an acknowledged change applies to all later requests.
 
 use std::collections::BTreeMap;
@@ -48,8 +48,8 @@ fn is_release(change: &Operation) -> bool {
     matches!(change.request.version_change(), Some(VersionChange::Release { .. }))
 }
 
-/// Judges which requests were answered and which were refused.
-pub(super) fn judge(verdict: &mut Verdict, record: &Record, known: &FirstSeen) {
+/// Checks which requests were answered and which were refused.
+pub(super) fn verify(verdict: &mut Verdict, record: &Record, known: &FirstSeen) {
     let pins = Pins::of(record);
     let mut texts: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in &record.operations {
@@ -67,7 +67,7 @@ pub(super) fn judge(verdict: &mut Verdict, record: &Record, known: &FirstSeen) {
                 let Some(index) = answer.index() else { continue };
                 if let Some(is_released) = pins.is_released(name, index, known) {
                     verdict.expect(is_released, here, || {
-                        format!("node {} judged by {name} at {index}, where no request may name it", operation.node)
+                        format!("node {} answered by {name} at {index}, where no request may name it", operation.node)
                     });
                 }
             }
@@ -115,7 +115,7 @@ mod tests {
     fn violations(operations: Vec<Operation>) -> u64 {
         let record = Record { operations, ..synthetic_record::clean(1, 1) };
         let mut verdict = Verdict::new(Property::Versions);
-        judge(&mut verdict, &record, &FirstSeen::of(&record.operations));
+        verify(&mut verdict, &record, &FirstSeen::of(&record.operations));
         verdict.violations
     }
 

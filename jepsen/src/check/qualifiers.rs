@@ -28,7 +28,7 @@ pub(super) fn check(record: &Record) -> [Verdict; 2] {
         let (earliest, latest) = clocks.between(operation.start, operation.end);
         for (position, (question, allowed)) in questions_of(&operation.request).iter().zip(allowed).enumerate() {
             let said = decision(*allowed, beside.conditional.contains(&position));
-            // A permission is more than one relation, so the oracle judges it.
+            // A permission is more than one relation, so the oracle checks it.
             let Some(writes) = written.get(&bare(question)) else { continue };
             let seen = writes
                 .iter()

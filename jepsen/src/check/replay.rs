@@ -47,7 +47,7 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
     };
     unexpected(&mut replay.verdicts.answers, record, &record.operations);
     unexpected(&mut replay.of_edges.answers, record, &record.edges);
-    pinned_schemas::judge(&mut replay.verdicts.versions, record, &replay.known);
+    pinned_schemas::verify(&mut replay.verdicts.versions, record, &replay.known);
     let Some(log) = record.known_log() else { return replay.verdicts() };
     let mut steps: BTreeMap<u64, Vec<Replayed>> = BTreeMap::new();
     for entry in log {
@@ -71,17 +71,17 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
     let mut unplaced = UnindexedOutcome::all(record).into_iter().peekable();
     for (index, steps) in steps {
         while let Some((_, operation)) = answers.next_if(|(at, _)| *at < index) {
-            replay.judge(operation);
+            replay.verify(operation);
         }
         while let Some(outcome) = unplaced.next_if(|outcome| outcome.least < index) {
-            replay.judge_unplaced(outcome);
+            replay.verify_unplaced(outcome);
         }
         replay.give_up(index);
         steps.iter().for_each(|step| replay.step(index, step));
         replay.try_again();
     }
-    answers.for_each(|(_, operation)| replay.judge(operation));
-    unplaced.for_each(|outcome| replay.judge_unplaced(outcome));
+    answers.for_each(|(_, operation)| replay.verify(operation));
+    unplaced.for_each(|outcome| replay.verify_unplaced(outcome));
     replay.give_up(u64::MAX);
     std::mem::take(&mut replay.waiting).iter().for_each(|outcome| replay.object(outcome));
     replay.removals.leave(&replay.state, record);
@@ -150,7 +150,7 @@ impl<'a> Replay<'a> {
     fn unlogged(&mut self, index: u64, change: &Change) {
         let operations = change.operations();
         let Some(write) = write_of(change) else {
-            // A change of who is judged by which version has a nameless entry, unless the schema was in force already.
+            // A change of who is answered by which version has a nameless entry, unless the schema was in force already.
             let logged = !change.logged.is_empty();
             self.once.expect(!logged, &operations, || format!("{} is no write, and the log names it", change.op));
             let held = turn_of(change).is_none_or(|turn| self.schemas.acknowledge(index, turn));
@@ -197,16 +197,16 @@ impl<'a> Replay<'a> {
         is_doubtful
     }
 
-    fn judge(&mut self, operation: &Operation) {
+    fn verify(&mut self, operation: &Operation) {
         if self.is_doubtful(operation) {
             return;
         }
         let Self { state, schemas, clocks, verdicts, of_edges, nodes, .. } = self;
         let verdicts = if operation.node > *nodes { of_edges } else { verdicts };
-        Truth { state, schemas, clocks }.judge(verdicts, operation);
+        Truth { state, schemas, clocks }.verify(verdicts, operation);
     }
 
-    fn judge_unplaced(&mut self, outcome: UnindexedOutcome<'a>) {
+    fn verify_unplaced(&mut self, outcome: UnindexedOutcome<'a>) {
         if self.is_doubtful(outcome.operation) {
             return;
         }
@@ -215,7 +215,7 @@ impl<'a> Replay<'a> {
         } else {
             // First checks that it is an empty answer to its request at all.
             let before = self.verdicts.answers.violations;
-            self.judge(outcome.operation);
+            self.verify(outcome.operation);
             if self.verdicts.answers.violations > before {
                 return;
             }

@@ -57,7 +57,7 @@ impl RunResult {
     }
 }
 
-/// Judges what happened in one store.
+/// Checks what happened in one store.
 fn of_store(record: &Record) -> Vec<Verdict> {
     let mut found = real_time_order::check(record);
     found.extend(replay::check(record));
@@ -77,9 +77,9 @@ fn of_store(record: &Record) -> Vec<Verdict> {
     found
 }
 
-/// Judges a run.
+/// Checks a run.
 #[must_use]
-pub fn judge(record: &Record) -> RunResult {
+pub fn verify(record: &Record) -> RunResult {
     let mut found = of_store(record);
     if let Some(elsewhere) = &record.elsewhere {
         found.extend(of_store(elsewhere));
@@ -97,7 +97,7 @@ pub fn judge(record: &Record) -> RunResult {
         availability::check(record),
         resource_leaks::check(record),
     ]);
-    // Some properties are judged in several ways.
+    // Some properties are checked in several ways.
     let together = |property| {
         found.iter().filter(|part| part.property == property).fold(Verdict::new(property), |mut whole, part| {
             whole.opportunities += part.opportunities;
@@ -137,12 +137,12 @@ mod tests {
     fn what_keeps_every_promise_is_valid_and_every_property_had_its_chance() {
         let mut opportunities: BTreeMap<Property, u64> = BTreeMap::new();
         for seed in 0..60 {
-            let judgement = judge(&synthetic_record::clean(seed, 25));
-            for verdict in &judgement.verdicts {
+            let run_result = verify(&synthetic_record::clean(seed, 25));
+            for verdict in &run_result.verdicts {
                 assert_eq!(verdict.violations, 0, "seed {seed}: {verdict:#?}");
                 *opportunities.entry(verdict.property).or_default() += verdict.opportunities;
             }
-            assert_eq!(judgement.valid, Validity::Valid, "seed {seed}");
+            assert_eq!(run_result.valid, Validity::Valid, "seed {seed}");
         }
         for property in Property::ALL {
             assert!(opportunities[&property] > 10, "{property:?} was hardly at risk: {opportunities:?}");
@@ -156,10 +156,10 @@ mod tests {
         for seed in 0..16 {
             let record = synthetic_record::clean(seed, 12);
             for mutant in mutants_of(&record) {
-                let judgement = judge(&mutant.tell(&record));
-                assert_eq!(judgement.valid, Validity::Invalid, "seed {seed}: {mutant:?} passed");
+                let run_result = verify(&mutant.tell(&record));
+                assert_eq!(run_result.valid, Validity::Invalid, "seed {seed}: {mutant:?} passed");
                 *told.entry(mutant.kind()).or_default() += 1;
-                let violated = judgement.verdicts.iter().filter(|verdict| verdict.violations > 0);
+                let violated = run_result.verdicts.iter().filter(|verdict| verdict.violations > 0);
                 objected.extend(violated.map(|verdict| verdict.property));
             }
         }
@@ -172,9 +172,9 @@ mod tests {
     fn too_little_is_unknown_and_not_valid() {
         let mut record = synthetic_record::clean(1, 10);
         record.settings.thresholds.waits = 5;
-        let judgement = judge(&record);
-        assert_eq!(judgement.valid, Validity::Unknown);
-        assert_eq!(judgement.shortfalls.len(), 1, "{:?}", judgement.shortfalls);
+        let run_result = verify(&record);
+        assert_eq!(run_result.valid, Validity::Unknown);
+        assert_eq!(run_result.shortfalls.len(), 1, "{:?}", run_result.shortfalls);
         assert_eq!(Validity::Unknown.exit_code(), 2);
     }
 }

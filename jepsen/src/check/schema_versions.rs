@@ -1,4 +1,4 @@
-//! Which version of the schema judges whom, entry by entry.
+//! Which version of the schema answers whom, entry by entry.
 //!
 //! A schema change has no name in the log: an entry is the change acknowledged at its index, or else one with unknown
 //! outcome. Each of these explains one entry, and none that was known before the change was sent. All possible results
@@ -10,10 +10,10 @@ use super::timeline::{Change, FirstSeen};
 use crate::history::{Answer, Request, VersionChange};
 use crate::oracle::{ActiveSchemas, Rollout, VERSIONS};
 
-/// Which version of the schema may judge whom.
+/// Which version of the schema may answer whom.
 pub(super) struct Schemas<'a> {
     /// More than one only if changes have unknown outcomes; none before the first schema, and after a contradiction.
-    pub(super) judges: BTreeSet<ActiveSchemas>,
+    pub(super) active_schemas: BTreeSet<ActiveSchemas>,
     /// Versions by the names that the cluster gave them.
     names: BTreeMap<&'a str, usize>,
     acknowledged: BTreeMap<u64, Turn<'a>>,
@@ -27,7 +27,7 @@ pub(super) struct Schemas<'a> {
     entered: u64,
 }
 
-/// A change of which version judges whom.
+/// A change of which version answers whom.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Turn<'a> {
     /// This version is active for everybody.
@@ -46,11 +46,12 @@ pub(super) enum Wrong {
 
 impl<'a> Schemas<'a> {
     pub(super) fn of(changes: impl Iterator<Item = &'a Change<'a>>) -> Self {
-        let judges = BTreeSet::new();
+        let active_schemas = BTreeSet::new();
         let used = BTreeSet::new();
         let names = BTreeMap::new();
         let acknowledged = BTreeMap::new();
-        let mut schemas = Self { judges, names, acknowledged, unknown: Vec::new(), used, explained: 0, entered: 0 };
+        let mut schemas =
+            Self { active_schemas, names, acknowledged, unknown: Vec::new(), used, explained: 0, entered: 0 };
         for change in changes {
             schemas.names.extend(kept_as(change));
             let Some(turn) = turn_of(change) else { continue };
@@ -67,13 +68,13 @@ impl<'a> Schemas<'a> {
         self.names.get(name).copied()
     }
 
-    /// Applies an entry of the log that changes which version judges whom.
+    /// Applies an entry of the log that changes which version answers whom.
     pub(super) fn enter(&mut self, index: u64, known: &FirstSeen) -> Result<(), Wrong> {
         self.entered = index;
         if let Some(turn) = self.acknowledged.get(&index).copied() {
             let made = self.made_by(turn);
-            let is_possible = !made.is_empty() || self.judges.is_empty();
-            let before = std::mem::replace(&mut self.judges, made);
+            let is_possible = !made.is_empty() || self.active_schemas.is_empty();
+            let before = std::mem::replace(&mut self.active_schemas, made);
             return if is_possible { Ok(()) } else { Err(Wrong::Impossible(format!("{turn:?}, after {before:?}"))) };
         }
         let begun: Vec<_> = self.unknown.iter().filter(|(sent, ..)| known.allows(index, *sent)).copied().collect();
@@ -84,13 +85,13 @@ impl<'a> Schemas<'a> {
         let left = begun.into_iter().filter(|(_, op, _)| !self.used.contains(op));
         let able: Vec<_> =
             left.map(|(_, op, turn)| (op, self.made_by(turn))).filter(|(_, made)| !made.is_empty()).collect();
-        if able.is_empty() && !self.judges.is_empty() {
+        if able.is_empty() && !self.active_schemas.is_empty() {
             return Err(Wrong::Unasked);
         }
         if let [(op, _)] = able.as_slice() {
             self.used.insert(op);
         }
-        self.judges = able.into_iter().flat_map(|(_, made)| made).collect();
+        self.active_schemas = able.into_iter().flat_map(|(_, made)| made).collect();
         Ok(())
     }
 
@@ -101,19 +102,19 @@ impl<'a> Schemas<'a> {
             return true;
         }
         let held = match turn {
-            Turn::Schema(version) => self.judges.contains(&ActiveSchemas::alone(version)),
+            Turn::Schema(version) => self.active_schemas.contains(&ActiveSchemas::alone(version)),
             Turn::Rollout(..) => false,
         };
-        self.judges = self.made_by(turn);
+        self.active_schemas = self.made_by(turn);
         held
     }
 
     /// All possible results of a change.
     fn made_by(&self, turn: Turn) -> BTreeSet<ActiveSchemas> {
         match turn {
-            Turn::Schema(version) if self.judges.is_empty() => BTreeSet::from([ActiveSchemas::alone(version)]),
+            Turn::Schema(version) if self.active_schemas.is_empty() => BTreeSet::from([ActiveSchemas::alone(version)]),
             Turn::Schema(_) | Turn::Rollout(..) => {
-                self.judges.iter().filter_map(|judges| turn.make(judges, &self.names)).collect()
+                self.active_schemas.iter().filter_map(|active_schemas| turn.make(active_schemas, &self.names)).collect()
             }
         }
     }
@@ -137,24 +138,25 @@ impl<'a> Schemas<'a> {
             | Request::Subjects { .. }
             | Request::Expand { .. } => false,
         };
-        self.judges.is_empty() || self.judges.iter().any(is_right)
+        self.active_schemas.is_empty() || self.active_schemas.iter().any(is_right)
     }
 }
 
 impl Turn<'_> {
-    /// The result of this change on `judges`; `None` if it is impossible.
-    fn make(self, judges: &ActiveSchemas, names: &BTreeMap<&str, usize>) -> Option<ActiveSchemas> {
-        let in_force = judges.in_force;
+    /// The result of this change on `active_schemas`; `None` if it is impossible.
+    fn make(self, active_schemas: &ActiveSchemas, names: &BTreeMap<&str, usize>) -> Option<ActiveSchemas> {
+        let in_force = active_schemas.in_force;
         let (change, named) = match self {
-            Self::Schema(version) => return judges.rollout.is_none().then(|| ActiveSchemas::alone(version)),
+            Self::Schema(version) => return active_schemas.rollout.is_none().then(|| ActiveSchemas::alone(version)),
             Self::Rollout(change, named) => (change, named),
         };
-        let under_way = || judges.rollout.clone().filter(|rollout| named.is_none_or(|named| named == rollout.name));
+        let under_way =
+            || active_schemas.rollout.clone().filter(|rollout| named.is_none_or(|named| named == rollout.name));
         match change {
             VersionChange::Start { name, by, share } => {
                 let version = *names.get(name.as_str())?;
                 let rollout = Rollout { name: name.clone(), version, by: *by, share: *share };
-                judges.rollout.is_none().then_some(ActiveSchemas { in_force, rollout: Some(rollout) })
+                active_schemas.rollout.is_none().then_some(ActiveSchemas { in_force, rollout: Some(rollout) })
             }
             VersionChange::Step { share } => {
                 Some(ActiveSchemas { in_force, rollout: Some(Rollout { share: *share, ..under_way()? }) })
@@ -166,7 +168,7 @@ impl Turn<'_> {
     }
 }
 
-/// How a change affects which version judges whom, if it does.
+/// How a change affects which version answers whom, if it does.
 pub(super) fn turn_of<'a>(change: &Change<'a>) -> Option<Turn<'a>> {
     if let Some(version) = change.attempts.iter().find_map(|attempt| attempt.request.schema_version()) {
         return Some(Turn::Schema(version % VERSIONS));
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_is_of_the_version_that_judged_at_its_index() {
+    fn each_answer_is_of_the_version_that_answered_at_its_index() {
         let steps = |last| {
             [
                 turn(4, start(1_000), at(20)),
@@ -286,7 +288,7 @@ mod tests {
             (&finish, 30, [false, false], 0),
             (&finish, 45, [false, false], 0),
             (&back, 45, [true, true], 0),
-            // Whoever belongs to a share is judged by the other version.
+            // Whoever belongs to a share is answered by the other version.
             (&finish, 25, [true, false], 2),
             // A step takes effect too late on some node, or too early.
             (&finish, 30, [false, true], 1),

@@ -71,7 +71,7 @@ mod tests {
     use crate::synthetic_record;
 
     /// What the log has in each entry, with a sign before each user, against the states of one row.
-    fn judged(log: &[&[&str]], states: &[(u64, &str)]) -> u64 {
+    fn violations(log: &[&[&str]], states: &[(u64, &str)]) -> u64 {
         let badge = |user: &str| Relationship::of(&format!("{}:r#holder@user:{user}", Row::KIND));
         let update = |text: &&str| match text.split_at(1) {
             ("+", user) => Update::Touch(badge(user)),
@@ -103,7 +103,7 @@ mod tests {
             ("never stored", &[&["+v1"]], 2),
         ];
         for (name, log, expected) in cases {
-            assert_eq!(judged(log, &states), expected, "{name}");
+            assert_eq!(violations(log, &states), expected, "{name}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Suspensions, checked without relying on any index: after a suspension was answered as enforced, no node and no edge
 //! lets the user in, in any kind of answer and about any state, until somebody begins to resume the user.
 //!
-//! Each user is suspended once, and resumed at most once. The replay judges whether answers are right for their index.
+//! Each user is suspended once, and resumed at most once. The replay checks whether answers are right for their index.
 
 use std::collections::{BTreeMap, BTreeSet};
 

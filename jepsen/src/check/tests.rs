@@ -1,8 +1,8 @@
 //! Each checker on its own, on a few operations that break its property and nothing else.
 
 use super::{
-    Property, Record, Validity, Verdict, atomicity, availability, floor_changes, floors, idempotency, judge,
-    qualifiers, real_time_order, replay, write_order,
+    Property, Record, Validity, Verdict, atomicity, availability, floor_changes, floors, idempotency, qualifiers,
+    real_time_order, replay, verify, write_order,
 };
 use crate::history::{
     Answer, Failure, Floor, Floors, FloorsInForce, LogEntry, Mode, Operation, Outcome, ReadMetadata, Relationship,
@@ -194,7 +194,12 @@ fn what_a_floor_demands_that_changed_meanwhile_is_not_forgotten() {
 }
 
 /// What the checker without indexes says of an answer to who asks in the third second, after writes in the first ones.
-fn judged_by_terms(workload: Workload, writes: &[&str], (mode, question): (Mode, &str), said: (bool, bool)) -> u64 {
+fn violations_with_qualifiers(
+    workload: Workload,
+    writes: &[&str],
+    (mode, question): (Mode, &str),
+    said: (bool, bool),
+) -> u64 {
     let write = |(number, granted): (u64, &&str)| {
         let updates = vec![Update::Touch(Relationship::of(granted))];
         let write = Write { op: format!("w{number}"), only_if: vec![], updates, idempotency_key: None };
@@ -230,7 +235,7 @@ fn who_is_let_in_below_a_level_or_after_an_end_is_found() {
         (Mode::Minimal, "[level:2]", yes, 1),
     ] {
         let question = format!("door:d#guest@user:u{level}");
-        let found = judged_by_terms(Workload::Caveat, &writes, (mode, &question), said);
+        let found = violations_with_qualifiers(Workload::Caveat, &writes, (mode, &question), said);
         assert_eq!(found, expected, "{mode:?} {level} {said:?}");
     }
     // The third second is 1,003,000.
@@ -244,7 +249,11 @@ fn who_is_let_in_below_a_level_or_after_an_end_is_found() {
     ] {
         let pass = format!("pass:p#holder@user:u[time:{ends}]");
         let asked = (Mode::Full, "pass:p#holder@user:u");
-        assert_eq!(judged_by_terms(Workload::Expiration, &[&pass], asked, said), expected, "{ends} {said:?}");
+        assert_eq!(
+            violations_with_qualifiers(Workload::Expiration, &[&pass], asked, said),
+            expected,
+            "{ends} {said:?}"
+        );
     }
 }
 
@@ -394,16 +403,16 @@ fn a_schema_that_is_lost_or_that_nobody_asked_for_is_found() {
 }
 
 #[test]
-fn a_run_whose_end_is_not_known_is_judged_without_its_log() {
+fn a_run_whose_end_is_not_known_is_checked_without_its_log() {
     let mut record = synthetic_record::clean(1, 25);
     record.log.clear();
-    assert_eq!(judge(&record).valid, Validity::Invalid, "everything is missing in this log");
+    assert_eq!(verify(&record).valid, Validity::Invalid, "everything is missing in this log");
     record.settings.incomplete = Some("nobody knows".to_owned());
-    let judgement = judge(&record);
-    assert_eq!(judgement.valid, Validity::Unknown, "{judgement:?}");
-    // What needs no log is still judged.
+    let run_result = verify(&record);
+    assert_eq!(run_result.valid, Validity::Unknown, "{run_result:?}");
+    // What needs no log is still checked.
     record.operations.iter_mut().find(|o| o.request.mode() == Some(Mode::Full)).unwrap().outcome = fail("INTERNAL");
-    assert_eq!(judge(&record).valid, Validity::Invalid);
+    assert_eq!(verify(&record).valid, Validity::Invalid);
 }
 
 #[test]
@@ -415,9 +424,9 @@ fn a_search_that_was_given_up_leaves_a_run_unknown() {
         let request = Request::list(Mode::Full, "register", Some("odd"));
         record.operations.push(operation(number, Workload::Register, request, Outcome::Ok(nothing)));
     }
-    let judgement = judge(&record);
-    assert_eq!(judgement.of(Property::Registers).map(|verdict| verdict.undecided), Some(1));
-    assert_eq!(judgement.valid, Validity::Unknown);
+    let run_result = verify(&record);
+    assert_eq!(run_result.of(Property::Registers).map(|verdict| verdict.undecided), Some(1));
+    assert_eq!(run_result.valid, Validity::Unknown);
 }
 
 #[test]
@@ -457,13 +466,13 @@ fn only_watchers_at_work_are_counted_and_no_watch_may_make_no_sense() {
     let mut whole = record.watches[0].clone();
     whole.whole = true;
     record.watches.push(whole);
-    assert_eq!(judge(&record).counts["watch entries"], entries as u64);
+    assert_eq!(verify(&record).counts["watch entries"], entries as u64);
     for (reason, expected) in
         [("Unavailable", 0), (Failure::EXPIRED, 0), ("INTERNAL", 1), (Failure::NONSENSE, 1), ("FOREIGN_ZOOKIE", 1)]
     {
         let failure = Failure { reason: reason.to_owned(), message: String::new() };
         record.watches[1].failures = vec![failure];
-        assert_eq!(judge(&record).of(Property::Watch).map(|verdict| verdict.violations), Some(expected), "{reason}");
+        assert_eq!(verify(&record).of(Property::Watch).map(|verdict| verdict.violations), Some(expected), "{reason}");
     }
 }
 
@@ -500,7 +509,8 @@ fn what_is_removed_too_early_or_instead_of_another_or_untold_or_twice_is_found()
             log.insert(log.len() - 1, LogEntry { index: 3, op: None, updates: removed, schema: false });
         }
         let found = replay::check(&record(operations, log));
-        let found = found.iter().find(|verdict| verdict.property == Property::Expiration).expect("it is judged");
+        let found =
+            found.iter().find(|verdict| verdict.property == Property::Expiration).expect("the property has a verdict");
         assert_eq!(found.violations, expected, "{name}: {found:?}");
     }
 }

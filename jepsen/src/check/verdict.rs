@@ -43,7 +43,7 @@ pub enum Property {
     ExactlyOnce,
     /// An idempotency key has one effect.
     Keys,
-    /// The version that judges changes at one index on all nodes.
+    /// The version that answers changes at one index on all nodes.
     Versions,
     /// Stores are apart.
     Stores,
@@ -131,7 +131,7 @@ impl Property {
         }
     }
 
-    /// Whether it is judged by the indexes that the cluster names.
+    /// Whether it is checked by the indexes that the cluster names.
     #[must_use]
     pub fn trusts_indexes(self) -> bool {
         match self {
@@ -141,7 +141,7 @@ impl Property {
             | Self::Caveats
             | Self::Atomic
             | Self::Order
-            // Only what stores share is judged by indexes.
+            // Only what stores share is checked by indexes.
             | Self::Stores
             | Self::Enforced
             | Self::Suspended
@@ -155,7 +155,7 @@ impl Property {
             | Self::WriteOrder
             | Self::Staleness
             | Self::Floors
-            // Its answers are judged without indexes, but only the log shows when something was removed.
+            // Its answers are checked without indexes, but only the log shows when something was removed.
             | Self::Expiration
             | Self::Watch
             | Self::ExactlyOnce
@@ -167,7 +167,7 @@ impl Property {
         }
     }
 
-    /// Whether it cannot be judged without the whole log.
+    /// Whether it cannot be checked without the whole log.
     #[must_use]
     pub fn needs_log(self) -> bool {
         matches!(self, Self::Answers | Self::Versions | Self::Edges | Self::Sources | Self::Watch | Self::ExactlyOnce)
@@ -204,7 +204,9 @@ impl Property {
             Self::Keys => {
                 "one idempotency key has one effect, all its answers name it, and nothing else is done under it"
             }
-            Self::Versions => "who is judged by which version of the schema changes at one index, for all nodes alike",
+            Self::Versions => {
+                "who is answered by which version of the schema changes at one index, for all nodes alike"
+            }
             Self::Stores => "no answer in one store shows what was written in another, and both go by one log",
             Self::Enforced => "after a revocation that waited for all edges, none of them lets in whom it shut out",
             Self::Suspended => {

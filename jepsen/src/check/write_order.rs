@@ -108,7 +108,7 @@ mod tests {
     /// known; and the links that were read.
     type Case<'a> = (&'a str, u64, u64, &'a [&'a str]);
 
-    fn judged(steps: &[Case]) -> u64 {
+    fn violations(steps: &[Case]) -> u64 {
         let link = |name: &str| Relationship::of(&format!("chain:c#link@item:{name}"));
         let operation = |(number, (what, start, end, seen)): (usize, &Case)| {
             let unknown = Outcome::Info(Failure { reason: String::new(), message: String::new() });
@@ -178,7 +178,7 @@ mod tests {
             ),
         ];
         for (name, steps, expected) in cases {
-            assert_eq!(judged(&steps), expected, "{name}");
+            assert_eq!(violations(&steps), expected, "{name}");
         }
     }
 }

@@ -21,11 +21,11 @@ use crate::history::{Answer, Floor, Floors, FloorsInForce, RolloutBy, VersionCha
 use crate::oracle::Rules;
 
 /// Time limit: a change of the members waits until the log is replicated.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn patient<T>(message: T) -> Request<T> {
     let mut rpc = Client::rpc(message);
-    rpc.set_timeout(PATIENCE);
+    rpc.set_timeout(TIMEOUT);
     rpc
 }
 
@@ -54,7 +54,7 @@ impl Client {
 
 async fn within<T>(asked: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let late = |_| Status::new(Code::DeadlineExceeded, "no answer in time");
-    tokio::time::timeout(PATIENCE, asked).await.map_err(late)?
+    tokio::time::timeout(TIMEOUT, asked).await.map_err(late)?
 }
 
 // Reads and replaces the floors of a cluster.

@@ -11,7 +11,7 @@ use super::formation::Cluster;
 /// The provider's token.
 pub(super) const TOKEN: &str = "the-token-of-the-identity-provider";
 /// Longer than a connector waits for a silent edge, or for another connector to take over.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Cluster {
     /// Sends `METHOD /path` to a connector. Returns the status and the body; `None` if the outcome is unknown.
@@ -27,7 +27,7 @@ impl Cluster {
             stream.write_all(request.as_bytes()).await?;
             stream.read_to_string(&mut response).await
         };
-        tokio::time::timeout(PATIENCE, exchange).await.ok()?.ok()?;
+        tokio::time::timeout(TIMEOUT, exchange).await.ok()?.ok()?;
         let (head, body) = response.split_once("\r\n\r\n")?;
         Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
     }

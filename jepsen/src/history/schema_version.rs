@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What decides which version judges a check during a rollout.
+/// What decides which version answers a check during a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RolloutBy {
@@ -17,7 +17,7 @@ pub enum RolloutBy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VersionChange {
-    /// Keep this version of the test's schema. It judges nobody yet.
+    /// Keep this version of the test's schema. It answers nobody yet.
     Keep {
         /// The version.
         version: usize,
@@ -32,7 +32,7 @@ pub enum VersionChange {
         /// The version's name.
         name: String,
     },
-    /// Begin a rollout: the version judges a share of all.
+    /// Begin a rollout: the version answers a share of all.
     Start {
         /// The version's name.
         name: String,

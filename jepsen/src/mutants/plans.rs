@@ -124,7 +124,7 @@ pub(super) const MUTANTS: [Mutant; 31] = [
     Mutant {
         id: "M10",
         name: "judged-at-propose",
-        bug: "preconditions are judged where a write is proposed, and not where it is applied",
+        bug: "preconditions are evaluated where a write is proposed, and not where it is applied",
         plan: CALM,
         meant: &[Property::ExactlyOnce, Property::Registers],
         is_quick: false,
@@ -196,7 +196,7 @@ pub(super) const MUTANTS: [Mutant; 31] = [
     Mutant {
         id: "M19",
         name: "wrong-version",
-        bug: "while a version of the schema is rolled out, whoever is to be judged by one is judged by the other",
+        bug: "while a version of the schema is rolled out, each client is answered by the version meant for the others",
         plan: CALM,
         meant: &[Property::Versions],
         is_quick: false,

@@ -7,7 +7,7 @@ use crate::history::{Qualifiers, Relationship, Subject, Tree};
 
 /// Ids of the objects of a type on which a user has a permission.
 #[must_use]
-pub fn resources(state: &State, rules: &Rules, (kind, permission): (&str, &str), user: &str) -> BTreeSet<String> {
+pub fn resources(state: &State, rules: &Rules, kind: &str, permission: &str, user: &str) -> BTreeSet<String> {
     // Every permission on an object needs some relationship of that object.
     let ids: BTreeSet<String> = state.list(kind, None).into_iter().map(|relationship| relationship.id).collect();
     let may = |id: &String| is_allowed(state, rules, &question(kind, id, permission, user));
@@ -113,8 +113,8 @@ mod tests {
             "document:d#banned@user:ann",
         ]);
         let rules = Rules::version(0);
-        assert_eq!(resources(&state, rules, ("desk", "use"), "ann"), set(&["a", "c"]));
-        assert_eq!(resources(&state, rules, ("desk", "use"), "dan"), set(&[]));
+        assert_eq!(resources(&state, rules, "desk", "use", "ann"), set(&["a", "c"]));
+        assert_eq!(resources(&state, rules, "desk", "use", "dan"), set(&[]));
         assert_eq!(users(&state, rules, "desk", "b", "use"), set(&["bob"]));
         assert_eq!(users(&state, rules, "document", "d", "view"), set(&["cid"]));
         assert_eq!(users(&state, rules, "document", "e", "view"), set(&[]));

@@ -1,4 +1,4 @@
-//! Which version of the schema judges whom during a rollout.
+//! Which version of the schema answers whom during a rollout.
 
 use crate::history::{Relationship, RolloutBy};
 
@@ -14,7 +14,7 @@ pub struct ActiveSchemas {
     pub rollout: Option<Rollout>,
 }
 
-/// The rollout of a version, which judges for a share of all.
+/// The rollout of a version, which answers for a share of all.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rollout {
     /// The cluster's name for the version.
@@ -34,7 +34,7 @@ impl ActiveSchemas {
         Self { in_force, rollout: None }
     }
 
-    /// The version that judges a check.
+    /// The version that answers a check.
     #[must_use]
     pub fn of_check(&self, question: &Relationship) -> usize {
         self.chosen(|rollout| match rollout.by {
@@ -43,7 +43,7 @@ impl ActiveSchemas {
         })
     }
 
-    /// The version that judges a list, by the object in the request: a user whose objects are wanted, or an object
+    /// The version that answers a list, by the object in the request: a user whose objects are wanted, or an object
     /// whose users are.
     #[must_use]
     pub fn of_list(&self, (kind, id): (&str, &str)) -> usize {
@@ -74,7 +74,7 @@ impl Rollout {
 mod tests {
     use super::*;
 
-    fn judges(by: RolloutBy, share: u32) -> ActiveSchemas {
+    fn active_schemas(by: RolloutBy, share: u32) -> ActiveSchemas {
         let rollout = Rollout { name: "41-6b04da1d".to_owned(), version: 1, by, share };
         ActiveSchemas { in_force: 0, rollout: Some(rollout) }
     }
@@ -82,13 +82,13 @@ mod tests {
     /// Enforcement points and nodes of every version put them there.
     #[test]
     fn everybody_has_a_place_that_never_changes() {
-        let rollout = judges(RolloutBy::Subject, 0).rollout.unwrap();
+        let rollout = active_schemas(RolloutBy::Subject, 0).rollout.unwrap();
         let places = [("user", "tom"), ("user", "amy"), ("document", "plan")].map(|(kind, id)| rollout.part(kind, id));
         assert_eq!(places, [2331, 179, 6872]);
     }
 
     #[test]
-    fn a_check_is_judged_by_its_side_and_a_list_by_whom_it_is_asked_for() {
+    fn a_check_is_answered_by_its_side_and_a_list_by_whom_it_is_asked_for() {
         let [of_tom, of_amy] = ["tom", "amy"].map(|user| Relationship::of(&format!("document:plan#view@user:{user}")));
         for (by, share, expected) in [
             (RolloutBy::Subject, 179, [0, 0]),
@@ -97,9 +97,13 @@ mod tests {
             (RolloutBy::Resource, 6872, [0, 0]),
             (RolloutBy::Resource, 6873, [1, 1]),
         ] {
-            let judges = judges(by, share);
-            assert_eq!([&of_tom, &of_amy].map(|question| judges.of_check(question)), expected, "{by:?} {share}");
-            let lists = [("user", "amy"), ("document", "plan")].map(|object| judges.of_list(object));
+            let active_schemas = active_schemas(by, share);
+            assert_eq!(
+                [&of_tom, &of_amy].map(|question| active_schemas.of_check(question)),
+                expected,
+                "{by:?} {share}"
+            );
+            let lists = [("user", "amy"), ("document", "plan")].map(|object| active_schemas.of_list(object));
             assert_eq!(lists, [usize::from(share > 179), usize::from(share > 6872)], "{by:?} {share}");
         }
         assert_eq!(ActiveSchemas::alone(3).of_check(&of_tom), 3);

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_judged_by_its_preconditions() {
+    fn a_write_is_checked_by_its_preconditions() {
         let mut state = State::default();
         state.apply(&[touch("register:r#value@value:1")]);
         let when = |text| Write {

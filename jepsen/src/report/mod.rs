@@ -29,7 +29,7 @@ fn history(folder: &Path) -> Result<(), ReportError> {
 }
 
 /// Writes all reports for people, and the history as EDN, beside the record in `folder`.
-pub fn write(folder: &Path, record: &Record, judgement: &RunResult) -> Result<(), ReportError> {
+pub fn write(folder: &Path, record: &Record, run_result: &RunResult) -> Result<(), ReportError> {
     let file = |name: &str, text: &str| {
         let path = folder.join(name);
         std::fs::write(&path, text).map_err(|error| ReportError::File(path, error))
@@ -39,19 +39,19 @@ pub fn write(folder: &Path, record: &Record, judgement: &RunResult) -> Result<()
         file(&format!("register-{register}.edn"), &text)?;
     }
     let results = json!({
-        "valid?": match judgement.valid {
+        "valid?": match run_result.valid {
             crate::check::Validity::Valid => json!(true),
             crate::check::Validity::Invalid => json!(false),
             crate::check::Validity::Unknown => json!("unknown"),
         },
         "settings": record.settings,
-        "judgement": judgement,
+        "judgement": run_result,
         "figures": statistics::summary(record),
     });
     file("results.edn", &(to_edn(&results) + "\n"))?;
     file("results.json", &format!("{results:#}\n"))?;
     let plots = plots::draw(folder, record)?;
-    file("report.html", &page::page(record, judgement, &plots, MutantTable::newest_beside(folder).as_ref()))
+    file("report.html", &page::page(record, run_result, &plots, MutantTable::newest_beside(folder).as_ref()))
 }
 
 // Why there is no report.

@@ -16,10 +16,10 @@ vertical-align:top}td.n{text-align:right;font-variant-numeric:tabular-nums}th{ba
 .valid{color:#0a7d32}.invalid{color:#b3001b}.unknown{color:#a15c00}pre{background:#f6f6f6;padding:.6rem;overflow:auto;\
 white-space:pre-wrap}";
 
-pub(super) fn page(record: &Record, judgement: &RunResult, plots: &[Plot], mutants: Option<&MutantTable>) -> String {
+pub(super) fn page(record: &Record, run_result: &RunResult, plots: &[Plot], mutants: Option<&MutantTable>) -> String {
     let mut out = String::new();
     let settings = &record.settings;
-    let (class, word) = match judgement.valid {
+    let (class, word) = match run_result.valid {
         Validity::Valid => ("valid", "valid"),
         Validity::Invalid => ("invalid", "INVALID"),
         Validity::Unknown => ("unknown", "unknown: too little was seen"),
@@ -44,10 +44,10 @@ pub(super) fn page(record: &Record, judgement: &RunResult, plots: &[Plot], mutan
     if let Some(why) = &settings.incomplete {
         let _ = write!(out, "<h2 class=\"unknown\">The end of the run is not known</h2><pre>{}</pre>", escape(why));
     }
-    properties(&mut out, judgement);
-    shortfalls(&mut out, judgement);
+    properties(&mut out, run_result);
+    shortfalls(&mut out, run_result);
     let figures = summary(record);
-    faults(&mut out, &figures, judgement);
+    faults(&mut out, &figures, run_result);
     for plot in plots {
         let data = STANDARD.encode(&plot.png);
         let _ = write!(out, "<h2>{}</h2><img alt=\"{}\" src=\"data:image/png;base64,{data}\">", plot.title, plot.title);
@@ -68,13 +68,13 @@ fn regions(at_ms: &[u64]) -> String {
     if places.is_empty() { "none".to_owned() } else { places.join(", ") }
 }
 
-fn properties(out: &mut String, judgement: &RunResult) {
+fn properties(out: &mut String, run_result: &RunResult) {
     out.push_str(
         "<h2>Properties</h2><p>The bound: with 95 % confidence, violations are no more frequent than this. What trusts \
          indexes takes the cluster's word for which state an answer is of; what does not, sees only requests, answers and \
          times.</p>",
     );
-    let rows = judgement.verdicts.iter().map(|verdict| {
+    let rows = run_result.verdicts.iter().map(|verdict| {
         let bound = verdict.upper_bound().map_or("-".to_owned(), |bound| format!("{bound:.1e}"));
         let property = verdict.property;
         let trusts = if verdict.property.trusts_indexes() { "yes" } else { "no" };
@@ -90,7 +90,7 @@ fn properties(out: &mut String, judgement: &RunResult) {
     });
     let heads = ["property", "what it says", "trusts indexes", "opportunities", "violations", "bound", "undecided"];
     table(out, &heads, rows);
-    for verdict in judgement.verdicts.iter().filter(|verdict| !verdict.examples.is_empty()) {
+    for verdict in run_result.verdicts.iter().filter(|verdict| !verdict.examples.is_empty()) {
         let _ = write!(out, "<h3 class=\"invalid\">{}</h3><pre>", escape(verdict.property.statement()));
         for anomaly in &verdict.examples {
             let _ = writeln!(out, "{} (operations {:?})", escape(&anomaly.what), anomaly.operations);
@@ -99,21 +99,22 @@ fn properties(out: &mut String, judgement: &RunResult) {
     }
 }
 
-fn shortfalls(out: &mut String, judgement: &RunResult) {
+fn shortfalls(out: &mut String, run_result: &RunResult) {
     out.push_str("<h2>What was seen</h2>");
-    let rows = judgement.counts.iter().map(|(what, count)| {
-        let needed = judgement.shortfalls.iter().find(|short| short.what == *what);
+    let rows = run_result.counts.iter().map(|(what, count)| {
+        let needed = run_result.shortfalls.iter().find(|short| short.what == *what);
         let needed = needed.map_or(String::new(), |short| format!("too few: {} are needed", short.needed));
         vec![Cell::text(what.clone()), Cell::number(*count), Cell::text(needed)]
     });
-    let unseen = judgement.shortfalls.iter().filter(|short| !judgement.counts.contains_key(&short.what)).map(|short| {
-        vec![Cell::text(short.what.clone()), Cell::number(0), Cell::text(format!("{} are needed", short.needed))]
-    });
+    let unseen =
+        run_result.shortfalls.iter().filter(|short| !run_result.counts.contains_key(&short.what)).map(|short| {
+            vec![Cell::text(short.what.clone()), Cell::number(0), Cell::text(format!("{} are needed", short.needed))]
+        });
     table(out, &["", "", ""], rows.chain(unseen));
 }
 
-fn faults(out: &mut String, figures: &Summary, judgement: &RunResult) {
-    let waits = judgement.counts.get("waits").copied().unwrap_or_default();
+fn faults(out: &mut String, figures: &Summary, run_result: &RunResult) {
+    let waits = run_result.counts.get("waits").copied().unwrap_or_default();
     let _ = write!(
         out,
         "<h2>Faults</h2><p>{} leaderships; {} snapshots written or installed, {} times a log was purged; {} changes in the \

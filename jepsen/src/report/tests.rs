@@ -1,7 +1,7 @@
 //! What is written for people and for other tools, on a record that was made up.
 
 use super::{page, statistics};
-use crate::check::{Property, Thresholds, judge};
+use crate::check::{Property, Thresholds, verify};
 use crate::synthetic_record;
 
 #[test]
@@ -10,12 +10,12 @@ fn the_page_has_every_property_with_its_chances_and_its_bound() {
     record.settings.command = "quorate-jepsen run --seed 3 <&>".to_owned();
     record.settings.not_tested = vec!["the weather".to_owned()];
     record.settings.thresholds = Thresholds { waits: 7, ..Thresholds::default() };
-    let judgement = judge(&record);
-    let page = page::page(&record, &judgement, &[], None);
+    let run_result = verify(&record);
+    let page = page::page(&record, &run_result, &[], None);
     for property in Property::ALL {
         assert!(page.contains(property.statement()), "{property:?} is missing");
     }
-    let answers = judgement.of(Property::Answers).expect("it is judged");
+    let answers = run_result.of(Property::Answers).expect("the property has a verdict");
     let bound = format!("{:.1e}", answers.upper_bound().expect("there were chances and no violation"));
     let texts = [
         "unknown: too little was seen",

@@ -46,10 +46,13 @@ impl Simulation {
     }
 
     fn suspend(&mut self, slot: Slot, user: &str, suspends: bool) {
-        let (_, _, mut state, judges) = self.latest().clone();
+        let (_, _, mut state, active_schemas) = self.latest().clone();
         state.suspend(user, suspends);
-        let answer =
-            Answer::Written { index: self.commit(slot.at, state, judges), replayed: false, enforced: Some(true) };
+        let answer = Answer::Written {
+            index: self.commit(slot.at, state, active_schemas),
+            replayed: false,
+            enforced: Some(true),
+        };
         self.push(
             slot,
             Workload::Suspension,
@@ -69,11 +72,11 @@ impl Simulation {
         let gives = |version: u64| Relationship::of(&format!("{}:r#holder@user:v{version}", Row::KIND));
         let said =
             |version: u64| Row { key: "r".to_owned(), version, relationships: vec![gives(version)], enforced_at: None };
-        let (_, _, mut state, judges) = self.latest().clone();
+        let (_, _, mut state, active_schemas) = self.latest().clone();
         let gone = (version > 1).then(|| Update::Delete(gives(version - 1)));
         let updates: Vec<Update> = gone.into_iter().chain([Update::Touch(gives(version))]).collect();
         state.apply(&updates);
-        let index = self.commit(at, state, judges);
+        let index = self.commit(at, state, active_schemas);
         let op = Some(LogEntry::name_of_source(Row::SOURCE));
         self.log.push(LogEntry { index, op, updates, schema: false });
         self.rows.extend([said(version), said(1)]);

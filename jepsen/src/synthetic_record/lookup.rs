@@ -11,10 +11,10 @@ use crate::oracle::{Rules, is_allowed, resources, users};
 impl Simulation {
     pub(super) fn lookup(&mut self, slot: Slot) {
         let mode = self.any_mode(slot);
-        let (index, state, judges) = self.state(slot, mode, &[]);
+        let (index, state, active_schemas) = self.state(slot, mode, &[]);
         let beside = ReadMetadata::default();
         let names = |text: &str| text.to_owned();
-        let rules = |object| Rules::version(judges.of_list(object));
+        let rules = |object| Rules::version(active_schemas.of_list(object));
         let found = |ids: BTreeSet<String>| {
             let index = (!ids.is_empty()).then_some(index);
             Answer::Found { index, beside: ReadMetadata::default(), ids: ids.into_iter().collect() }
@@ -51,7 +51,7 @@ impl Simulation {
             }
             _ => {
                 let questions = ["desk:a#use@user:fay", "desk:b#use@user:fay"].map(Relationship::of).to_vec();
-                let rules = |question| Rules::version(judges.of_check(question));
+                let rules = |question| Rules::version(active_schemas.of_check(question));
                 let allowed = questions.iter().map(|asked| is_allowed(&state, rules(asked), asked)).collect();
                 (Request::Check { mode, questions }, Answer::Decided { index, beside, allowed })
             }

@@ -55,11 +55,11 @@ impl Simulation {
     /// The cluster removes what has been over for a while.
     pub(super) fn remove_expired(&mut self, at: u64) {
         let is_over = |pass: &Relationship| pass.terms.time.is_some_and(|ends| ends + GRACE_MS <= BEGUN_MS + at / MS);
-        let (_, _, mut state, judges) = self.latest().clone();
+        let (_, _, mut state, active_schemas) = self.latest().clone();
         let updates: Vec<Update> = state.list("pass", None).into_iter().filter(is_over).map(Update::Delete).collect();
         if !updates.is_empty() {
             state.apply(&updates);
-            let index = self.commit(at, state, judges);
+            let index = self.commit(at, state, active_schemas);
             self.log.push(LogEntry { index, op: None, updates, schema: false });
         }
     }
@@ -80,8 +80,8 @@ impl Simulation {
         if known.is_some() {
             floors.insert(format!("turn_{}", slot.index), Floor::Stale(60_000));
         }
-        let (_, _, state, judges) = self.latest().clone();
-        let index = self.commit(slot.at, state, judges);
+        let (_, _, state, active_schemas) = self.latest().clone();
+        let index = self.commit(slot.at, state, active_schemas);
         self.floors.push(FloorsInForce { since: index, floors: floors.clone() });
         let is_unknown = known.is_some() && self.random.random_bool(0.2);
         let outcome = if is_unknown { info() } else { Outcome::Ok(Answer::written(index)) };

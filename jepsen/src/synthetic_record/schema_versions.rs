@@ -1,5 +1,5 @@
 //! A version of the schema that is kept, released, rolled out by steps, put into force or taken back, and retired, for the
-//! specimens. Meanwhile others ask, by whichever version judges them or by this one.
+//! specimens. Meanwhile others ask, by whichever version answers them or by this one.
 
 use rand::RngExt as _;
 
@@ -36,7 +36,7 @@ impl Simulation {
         let version = (in_force + self.random.random_range(1..VERSIONS)) % VERSIONS;
         let by = if self.random.random_bool(0.5) { RolloutBy::Subject } else { RolloutBy::Resource };
         let [first, second] = [2_500, 7_500].map(|most| self.random.random_range(0..=most));
-        let judged =
+        let answered =
             |share| ActiveSchemas { in_force, rollout: Some(Rollout { name: NAME.to_owned(), version, by, share }) };
         let last = if self.random.random_bool(0.5) {
             (VersionChange::Finish, ActiveSchemas::alone(version))
@@ -47,15 +47,15 @@ impl Simulation {
         let changes = [
             (VersionChange::Keep { version }, ActiveSchemas::alone(in_force)),
             (VersionChange::Release { name: name() }, ActiveSchemas::alone(in_force)),
-            (VersionChange::Start { name: name(), by, share: first }, judged(first)),
-            (VersionChange::Step { share: second }, judged(second)),
+            (VersionChange::Start { name: name(), by, share: first }, answered(first)),
+            (VersionChange::Step { share: second }, answered(second)),
             last.clone(),
             (VersionChange::Retire { name: name() }, last.1),
         ];
         let mut kept = Kept { version, changes: Vec::new() };
         let mut next = || slots.next().expect("there is no last one");
-        for (change, judges) in changes {
-            self.change_version(next(), change, judges, &mut kept);
+        for (change, active_schemas) in changes {
+            self.change_version(next(), change, active_schemas, &mut kept);
             let slot = next();
             let mode = self.any_mode(slot);
             self.check(slot, Workload::Schema, mode, &QUESTIONS);
@@ -70,9 +70,9 @@ impl Simulation {
         }
     }
 
-    fn change_version(&mut self, slot: Slot, change: VersionChange, judges: ActiveSchemas, kept: &mut Kept) {
+    fn change_version(&mut self, slot: Slot, change: VersionChange, active_schemas: ActiveSchemas, kept: &mut Kept) {
         let state = self.latest().2.clone();
-        let index = self.commit(slot.at, state, judges);
+        let index = self.commit(slot.at, state, active_schemas);
         if change.is_of_rollout() {
             self.log.push(LogEntry { index, op: None, updates: vec![], schema: true });
         }

@@ -71,7 +71,7 @@ pub(super) async fn run_reader(mut hand: ClientProcess, edge: usize) {
             }
             1 => Request::Subjects { mode, kind: newest.kind, id: newest.id, permission: newest.relation },
             2 => {
-                // Answered by whichever version of the schema judges there.
+                // Answered by whichever version of the schema answers there.
                 let memo = hand.random.random_range(0..MEMOS);
                 let users = ["r", "w", "both"].map(|user| Relationship::of(&format!("memo:m{memo}#see@user:{user}")));
                 Request::Check { mode, questions: users.to_vec() }

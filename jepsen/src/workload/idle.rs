@@ -7,7 +7,7 @@ use super::client::{ClientProcess, IDLE, RunContext};
 use crate::history::{Mode, Outcome, Relationship, Request, Update, Workload, Write};
 
 /// How long a request is repeated to a node that does not serve. The checkers decide what is too late.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits for a while, then asks every node and edge. `turn` distinguishes the idle times of a run.
 pub async fn idle(stage: &RunContext, turn: u64, lasts: Duration) {
@@ -37,5 +37,5 @@ pub async fn idle(stage: &RunContext, turn: u64, lasts: Duration) {
 /// Asks until there is an answer, or it takes too long.
 async fn ask(hand: &mut ClientProcess, node: usize, request: &Request) {
     let begun = Instant::now();
-    while !matches!(hand.ask(node, request.clone()).await.1, Outcome::Ok(_)) && begun.elapsed() < PATIENCE {}
+    while !matches!(hand.ask(node, request.clone()).await.1, Outcome::Ok(_)) && begun.elapsed() < TIMEOUT {}
 }

@@ -1,6 +1,6 @@
 //! The clients of a run. Each workload is a loop that puts one promise at risk, and records requests and answers.
 //!
-//! Must not judge anything: a client records odd answers like all others.
+//! Must not check anything: a client records odd answers like all others.
 
 mod atomicity;
 mod caveat;

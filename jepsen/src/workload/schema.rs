@@ -1,5 +1,5 @@
 //! The schema changes under load: one client puts version after version into force, at once or by a rollout, and stops
-//! some rollouts. Others ask questions, by whichever version judges them, or by one that they name.
+//! some rollouts. Others ask questions, by whichever version answers them, or by one that they name.
 
 use std::time::Duration;
 

@@ -23,10 +23,10 @@ pub async fn watch(stage: RunContext, store: Store, number: u64, after: u64) {
     while !stop.is_cancelled() {
         let node = watcher.random.random_range(1..=stage.cluster.size());
         // Now and then a watcher leaves a stream without a reason. It must miss nothing by that.
-        let patience = Duration::from_millis(watcher.random.random_range(2_000..20_000));
+        let timeout = Duration::from_millis(watcher.random.random_range(2_000..20_000));
         tokio::select! {
             () = watcher.follow(&stage, node) => {}
-            () = tokio::time::sleep(patience) => {}
+            () = tokio::time::sleep(timeout) => {}
             () = stop.cancelled() => break,
         }
         watcher.session.resumed += 1;

@@ -83,7 +83,7 @@ impl LeaseTable {
     ///
     /// `asked` is when a majority was asked whether this node leads, if it confirmed that; the state that this table
     /// follows must have been read after that.
-    pub fn grant(&mut self, (instance, at): (u64, u64), arrived: Duration, asked: Option<Duration>) -> bool {
+    pub fn grant(&mut self, instance: u64, at: u64, arrived: Duration, asked: Option<Duration>) -> bool {
         if SafetyRule::GrantByMajority.holds() && asked.is_none_or(|asked| asked < arrived) {
             return false;
         }
@@ -116,14 +116,14 @@ impl LeaseTable {
     }
 
     /// Stops granting renewals for this registration in this term, since the entry that fences it is on its way.
-    pub fn give_up(&mut self, (instance, at): (u64, u64)) {
+    pub fn give_up(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
             known.given_up = true;
         }
     }
 
     /// Undoes [`LeaseTable::give_up`], once it is certain that the entry entered no log.
-    pub fn keep(&mut self, (instance, at): (u64, u64)) {
+    pub fn keep(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
             known.given_up = false;
         }
@@ -180,7 +180,7 @@ mod tests {
         );
         leases.confirm(1, 6);
         assert_eq!(leases.readiness(one, 6, at(1000)), PointReadiness::Decides);
-        assert!(leases.grant((1, 5), at(2000), Some(at(2000))));
+        assert!(leases.grant(1, 5, at(2000), Some(at(2000))));
         assert_eq!(leases.readiness(one, 7, at(5089)), PointReadiness::MayAllow(at(1)));
         assert_eq!(leases.readiness(one, 7, at(5090)), PointReadiness::Silent);
         assert_eq!(leases.known(one, at(4000)), (6, at(1000)));
@@ -191,20 +191,20 @@ mod tests {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));
-        assert!(!leases.grant((1, 5), at(10), None), "no majority said so");
-        assert!(!leases.grant((1, 5), at(10), Some(at(9))), "it said so before");
-        assert!(!leases.grant((2, 5), at(10), Some(at(10))), "nobody knows it");
-        leases.give_up((1, 5));
-        assert!(!leases.grant((1, 5), at(10), Some(at(10))));
-        leases.keep((1, 5));
-        assert!(leases.grant((1, 5), at(10), Some(at(10))));
-        leases.give_up((1, 5));
+        assert!(!leases.grant(1, 5, at(10), None), "no majority said so");
+        assert!(!leases.grant(1, 5, at(10), Some(at(9))), "it said so before");
+        assert!(!leases.grant(2, 5, at(10), Some(at(10))), "nobody knows it");
+        leases.give_up(1, 5);
+        assert!(!leases.grant(1, 5, at(10), Some(at(10))));
+        leases.keep(1, 5);
+        assert!(leases.grant(1, 5, at(10), Some(at(10))));
+        leases.give_up(1, 5);
         leases.follow(2, [], at(20));
-        assert!(!leases.grant((1, 5), at(20), Some(at(20))));
+        assert!(!leases.grant(1, 5, at(20), Some(at(20))));
         leases.follow(2, [point(1, 9)], at(30));
-        assert!(!leases.grant((1, 5), at(30), Some(at(30))), "it does not know that it was given up");
-        leases.give_up((1, 5));
-        assert!(leases.grant((1, 9), at(30), Some(at(30))), "it was registered again");
+        assert!(!leases.grant(1, 5, at(30), Some(at(30))), "it does not know that it was given up");
+        leases.give_up(1, 5);
+        assert!(leases.grant(1, 9, at(30), Some(at(30))), "it was registered again");
     }
 
     #[test]
@@ -212,10 +212,10 @@ mod tests {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));
-        leases.give_up((1, 5));
+        leases.give_up(1, 5);
         assert_eq!(leases.readiness(one, 6, at(9000)), PointReadiness::Silent);
         leases.follow(4, [one], at(9000));
         assert_eq!((leases.term(), leases.readiness(one, 6, at(9000))), (4, PointReadiness::MayAllow(at(3090))));
-        assert!(leases.grant((1, 5), at(9000), Some(at(9000))));
+        assert!(leases.grant(1, 5, at(9000), Some(at(9000))));
     }
 }

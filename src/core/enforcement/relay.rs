@@ -46,10 +46,10 @@ impl Relay {
 
     /// Grants a renewal: returns how long the lease lasts, from the sending on and by the sender's clock; `None` if
     /// nothing is granted. `own` is what is left of the lease here.
-    pub fn grant(&mut self, (instance, at): (u64, u64), own: Duration, now: Duration) -> Option<Duration> {
+    pub fn grant(&mut self, instance: u64, at: u64, own: Duration, now: Duration) -> Option<Duration> {
         let lease = self.below.get(&instance)?.lease;
         // A point with a lease needs no majority to confirm that it leads.
-        let is_granted = !own.is_zero() && self.leases.grant((instance, at), now, Some(now));
+        let is_granted = !own.is_zero() && self.leases.grant(instance, at, now, Some(now));
         let lasts = if SafetyRule::LeaseWithinLease.holds() { own.min(lease) } else { lease };
         is_granted.then_some(lasts)
     }
@@ -150,11 +150,11 @@ mod tests {
         assert_eq!(relay.confirmed(9, at(10)), 7);
         relay.confirm(1, 9);
         assert_eq!(relay.confirmed(9, at(10)), 8);
-        assert_eq!(relay.grant((2, 8), at(2500), at(2000)), Some(at(2500)), "until the end of its own lease");
+        assert_eq!(relay.grant(2, 8, at(2500), at(2000)), Some(at(2500)), "until the end of its own lease");
         assert_eq!(relay.confirmed(9, at(5089)), 8);
         assert!(!relay.is_alone(at(5089)));
         assert_eq!(relay.confirmed(9, at(5090)), 9, "it was silent for longer than any lease");
-        assert_eq!((relay.grant((2, 8), at(2500), at(5100)), relay.is_registered(2, 8)), (None, false));
+        assert_eq!((relay.grant(2, 8, at(2500), at(5100)), relay.is_registered(2, 8)), (None, false));
         assert!(relay.is_alone(at(5090)));
     }
 
@@ -163,11 +163,11 @@ mod tests {
         let mut relay = Relay::default();
         relay.registered(7);
         relay.register(1, 7, LEASE, at(0));
-        assert_eq!(relay.grant((1, 7), Duration::ZERO, at(1)), None, "there is no lease to share");
+        assert_eq!(relay.grant(1, 7, Duration::ZERO, at(1)), None, "there is no lease to share");
         relay.registered(7);
         assert!(relay.is_registered(1, 7), "it was said twice");
         relay.registered(12);
-        assert_eq!((relay.is_registered(1, 7), relay.grant((1, 7), at(2500), at(2))), (false, None));
+        assert_eq!((relay.is_registered(1, 7), relay.grant(1, 7, at(2500), at(2))), (false, None));
         assert_eq!(relay.register(1, 9, LEASE, at(3)), Some(12));
         relay.forget(1, at(4));
         assert!(relay.is_empty() && relay.is_alone(at(4)));

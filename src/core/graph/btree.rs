@@ -210,15 +210,15 @@ fn merge(children: &mut Children, at: usize, bytes: &mut usize) {
         *bytes = bytes.saturating_sub(children.remove(at).node.bytes());
         return;
     }
-    let most = match &children[at].node {
+    let capacity = match &children[at].node {
         Node::Leaf(_) => LEAF,
         Node::Inner(_) => INNER,
     };
-    if children[at].node.len() > most / 4 || children.len() < 2 {
+    if children[at].node.len() > capacity / 4 || children.len() < 2 {
         return;
     }
     let left = at.min(children.len() - 2);
-    if children[left].node.len() + children[left + 1].node.len() > most * 3 / 4 {
+    if children[left].node.len() + children[left + 1].node.len() > capacity * 3 / 4 {
         return;
     }
     let right = children.remove(left + 1).node;

@@ -117,9 +117,9 @@ impl GraphWriter {
         let _ = self.next.by_resource.walk(|_| false, &mut count);
         let _ = self.next.loaded.entries.iter().try_for_each(count);
         counts.retain(|(count, _)| *count > 0);
-        let (_, most) = counts.iter().max_by_key(|(count, _)| *count).filter(|_| counts.len() > 1)?;
-        let most = kinds.get((*most)?);
-        Some(self.next.scope.without(&most.resource_type, &most.relation))
+        let (_, largest) = counts.iter().max_by_key(|(count, _)| *count).filter(|_| counts.len() > 1)?;
+        let largest = kinds.get((*largest)?);
+        Some(self.next.scope.without(&largest.resource_type, &largest.relation))
     }
 
     /// Narrows the scope to `scope`, a part of the present one, from `at` on. Relationships outside of it stay in

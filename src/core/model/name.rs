@@ -276,9 +276,9 @@ impl StoreName {
 }
 
 /// Checks the rules that the names of all languages share.
-fn check_kept(kind: &'static str, text: &str, most_bytes: usize) -> Result<(), NameError> {
+fn check_kept(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameError> {
     const RULE: &str = "a stored name is neither empty nor longer than its kind may be, and has no NUL byte";
-    let fits = (1..=most_bytes).contains(&text.len()) && !text.as_bytes().contains(&0);
+    let fits = (1..=max_bytes).contains(&text.len()) && !text.as_bytes().contains(&0);
     if fits { Ok(()) } else { Err(NameError::new(kind, text, RULE)) }
 }
 

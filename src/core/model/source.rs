@@ -42,13 +42,13 @@ impl RowName {
     pub fn new(table: &str, key: &str) -> Result<Self, Error> {
         let refuse = |message: String| Err(Error::new(ErrorCode::InvalidArgument, message));
         if table.len() > limits::ROW_TABLE_BYTES || table.contains(Self::DIVIDER) {
-            let most = limits::ROW_TABLE_BYTES;
-            return refuse(format!("a table has a name that is longer than {most} bytes, or has a NUL byte"));
+            let limit = limits::ROW_TABLE_BYTES;
+            return refuse(format!("a table has a name that is longer than {limit} bytes, or has a NUL byte"));
         }
         if !(1..=limits::ROW_KEY_BYTES).contains(&key.len()) {
             let bytes = key.len();
-            let most = limits::ROW_KEY_BYTES;
-            return refuse(format!("a row of the table {table:?} has a key of {bytes} bytes; use 1 to {most}"));
+            let limit = limits::ROW_KEY_BYTES;
+            return refuse(format!("a row of the table {table:?} has a key of {bytes} bytes; use 1 to {limit}"));
         }
         let mut name = String::with_capacity(table.len() + 1 + key.len());
         name.extend([table, "\0", key]);

@@ -97,11 +97,11 @@ impl PointLimits {
     /// Refuses too many questions, and questions about types that the key does not allow.
     pub fn check(&self, questions: &[Question]) -> Result<(), Error> {
         let count = questions.len();
-        let most = limits::POINT_QUESTIONS;
+        let limit = limits::POINT_QUESTIONS;
         let bytes: usize = questions.iter().map(|question| question.to_string().len()).sum();
-        if !(1..=most).contains(&count) || bytes + limits::POINT_VERSION_BYTES > limits::POINT_BYTES {
+        if !(1..=limit).contains(&count) || bytes + limits::POINT_VERSION_BYTES > limits::POINT_BYTES {
             let message = format!(
-                "an enforcement point answers 1 to {most} permissions or types, but this one has \
+                "an enforcement point answers 1 to {limit} permissions or types, but this one has \
                                    {count}"
             );
             return Err(Error::new(ErrorCode::InvalidArgument, message));

@@ -73,9 +73,9 @@ pub(super) fn find_faults(schema: &Schema, report: &mut dyn FnMut(SchemaViolatio
                         let within = arrow_targets <= limits::ARROW_TARGETS;
                         arrow_targets += targets_of(definition, leaf);
                         if within && arrow_targets > limits::ARROW_TARGETS {
-                            let most = limits::ARROW_TARGETS;
+                            let limit = limits::ARROW_TARGETS;
                             let message = format!(
-                                "the arrows of this schema have more than {most} possible targets; allow fewer kinds of \
+                                "the arrows of this schema have more than {limit} possible targets; allow fewer kinds of \
                                  subject on the relations to the left of arrows"
                             );
                             report_part(Some(index), Finding::new(message, "", Vec::new()));

@@ -365,21 +365,21 @@ pub trait StateStore: StoreCatalog + KeyValues + 'static {
     fn changed_within(&self, after: Revision, through: Revision) -> Result<bool, StoreError>;
 
     /// The tuples of all stores, in their latest state, that have expired at `until`, strictly after `after` where it
-    /// is given. Examines at most `most` of them. Tuples written since [`StateBatch::index_expirations`] are found at
+    /// is given. Examines at most `limit` of them. Tuples written since [`StateBatch::index_expirations`] are found at
     /// once, earlier ones a little later.
     fn expired(
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        limit: usize,
     ) -> Result<ExpiredPage, StoreError>;
 
-    /// The approximate number of those tuples, counted up to `most`.
+    /// The approximate number of those tuples, counted up to `limit`.
     fn count_expired(
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError>;
 
     /// The memory and disk space that the store takes.
@@ -565,11 +565,11 @@ pub trait StoreCatalog: Send + Sync {
     /// The store with this name or id.
     fn find_store(&self, called: &StoreRef) -> Result<Option<StoreRecord>, StoreError>;
 
-    /// Stores in order of their names, strictly after `after` where it is given; at most `most` of them.
-    fn list_stores(&self, after: Option<&StoreName>, most: usize) -> Result<Vec<StoreRecord>, StoreError>;
+    /// Stores in order of their names, strictly after `after` where it is given; at most `limit` of them.
+    fn list_stores(&self, after: Option<&StoreName>, limit: usize) -> Result<Vec<StoreRecord>, StoreError>;
 
     /// The same in order of their ids.
-    fn list_stores_by_id(&self, after: Option<StoreUlid>, most: usize) -> Result<Vec<StoreRecord>, StoreError>;
+    fn list_stores_by_id(&self, after: Option<StoreUlid>, limit: usize) -> Result<Vec<StoreRecord>, StoreError>;
 }
 
 // The memory and disk space of a store, for monitoring.

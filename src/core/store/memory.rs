@@ -102,18 +102,18 @@ impl StateStore for MemoryStore {
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        limit: usize,
     ) -> Result<ExpiredPage, StoreError> {
-        Ok(read(&self.state()).expired(after, until, most))
+        Ok(read(&self.state()).expired(after, until, limit))
     }
 
     fn count_expired(
         &self,
         after: Option<&ExpiringTuple>,
         until: TimestampMs,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError> {
-        Ok(read(&self.state()).expired(after, until, most).found.len())
+        Ok(read(&self.state()).expired(after, until, limit).found.len())
     }
 
     fn view(&self, store: StoreId, revision: Revision) -> Result<Arc<dyn ReadView>, StoreError> {
@@ -449,19 +449,19 @@ impl StoreCatalog for MemoryStore {
         Ok(read(&self.state()).directory.values().flatten().find(|store| store.is_called(called)).cloned())
     }
 
-    fn list_stores(&self, after: Option<&StoreName>, most: usize) -> Result<Vec<StoreRecord>, StoreError> {
+    fn list_stores(&self, after: Option<&StoreName>, limit: usize) -> Result<Vec<StoreRecord>, StoreError> {
         let mut found: Vec<StoreRecord> = read(&self.state()).directory.values().flatten().cloned().collect();
         found.retain(|store| after.is_none_or(|after| store.name > *after));
         found.sort_by(|a, b| a.name.cmp(&b.name));
-        found.truncate(most);
+        found.truncate(limit);
         Ok(found)
     }
 
-    fn list_stores_by_id(&self, after: Option<StoreUlid>, most: usize) -> Result<Vec<StoreRecord>, StoreError> {
+    fn list_stores_by_id(&self, after: Option<StoreUlid>, limit: usize) -> Result<Vec<StoreRecord>, StoreError> {
         let mut found: Vec<StoreRecord> = read(&self.state()).directory.values().flatten().cloned().collect();
         found.retain(|store| after.is_none_or(|after| store.ulid > after));
         found.sort_by_key(|store| store.ulid);
-        found.truncate(most);
+        found.truncate(limit);
         Ok(found)
     }
 }
@@ -469,8 +469,8 @@ impl StoreCatalog for MemoryStore {
 // Expired tuples in the store in memory: found by looking at every tuple.
 
 impl MemoryState {
-    /// The first `most` tuples after `after` that have expired at `until`.
-    pub(super) fn expired(&self, after: Option<&ExpiringTuple>, until: TimestampMs, most: usize) -> ExpiredPage {
+    /// The first `limit` tuples after `after` that have expired at `until`.
+    pub(super) fn expired(&self, after: Option<&ExpiringTuple>, until: TimestampMs, limit: usize) -> ExpiredPage {
         let mut found = Vec::new();
         let is_there = |store: &StoreId| self.directory.get(store).is_none_or(Option::is_some);
         for (store, tenant) in self.stores.iter().filter(|(store, _)| is_there(store)) {
@@ -487,8 +487,8 @@ impl MemoryState {
         }
         found.retain(|expiring| after.is_none_or(|after| expiring > after));
         found.sort();
-        let more = found.len() > most;
-        found.truncate(most);
+        let more = found.len() > limit;
+        found.truncate(limit);
         let next = found.last().filter(|_| more).cloned();
         ExpiredPage { found, next }
     }
@@ -524,12 +524,12 @@ impl Models for MemoryView {
         }))
     }
 
-    fn list(&self, before: Revision, most: usize) -> Result<Vec<StoredModel>, StoreError> {
+    fn list(&self, before: Revision, limit: usize) -> Result<Vec<StoredModel>, StoreError> {
         let listed = self.of_store(|tenant| {
             let shown = tenant.schemas.range(..=self.revision).rev().filter(|(at, _)| **at < before);
             let models =
                 shown.filter_map(|(at, text)| Some(StoredModel { id: text.model?, schema: stored((at, text)) }));
-            Some(models.take(most).collect())
+            Some(models.take(limit).collect())
         });
         Ok(listed.unwrap_or_default())
     }
@@ -550,7 +550,8 @@ impl ModelBatch for MemoryBatch<'_> {
     fn put_model(
         &mut self,
         store: StoreId,
-        (at, written_at): (Revision, Revision),
+        at: Revision,
+        written_at: Revision,
         id: ModelUlid,
         text: &str,
     ) -> Result<(), StoreError> {

@@ -84,7 +84,7 @@ impl TupleReader for MemoryView {
         &self,
         filter: &TupleFilter,
         after: Option<&TupleKey>,
-        most_rows: usize,
+        max_rows: usize,
         visit: &mut dyn FnMut(TupleRow) -> ControlFlow<()>,
     ) -> Result<Option<TupleKey>, StoreError> {
         let order = ScanOrder::for_filter(filter);
@@ -106,9 +106,9 @@ impl TupleReader for MemoryView {
         }
         rows.retain(|row| after.is_none_or(|after| order_of(order, &row.tuple.key) > order_of(order, after)));
         rows.sort_by(|a, b| order_of(order, &a.tuple.key).cmp(&order_of(order, &b.tuple.key)));
-        let most_rows = most_rows.max(1);
-        let last = rows.get(most_rows - 1).map(|row| row.tuple.key.clone()).filter(|_| rows.len() > most_rows);
-        rows.truncate(most_rows);
+        let max_rows = max_rows.max(1);
+        let last = rows.get(max_rows - 1).map(|row| row.tuple.key.clone()).filter(|_| rows.len() > max_rows);
+        rows.truncate(max_rows);
         for row in rows {
             if filter.matches_qualified(&row.tuple.key, &row.tuple.qualifiers) && visit(row).is_break() {
                 return Ok(None);

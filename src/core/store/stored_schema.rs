@@ -41,8 +41,8 @@ pub trait Models: Send + Sync {
     /// The entry that wrote the model with this id.
     fn find(&self, id: ModelUlid) -> Result<Option<Revision>, StoreError>;
 
-    /// The models written before `before`, the newest first; at most `most` of them.
-    fn list(&self, before: Revision, most: usize) -> Result<Vec<StoredModel>, StoreError>;
+    /// The models written before `before`, the newest first; at most `limit` of them.
+    fn list(&self, before: Revision, limit: usize) -> Result<Vec<StoredModel>, StoreError>;
 
     /// The assertions about a model, as encoded by the caller; empty if there are none. They are those of the latest
     /// state, whatever the view shows.
@@ -54,12 +54,13 @@ pub trait ModelBatch {
     /// Whether the store has a model of this id, this batch's writes included.
     fn has_model(&mut self, store: StoreId, id: ModelUlid) -> Result<bool, StoreError>;
 
-    /// Activates a model at the first of two revisions; the entry at the second one wrote it. It stays for as long
+    /// Activates a model at `at`; the entry at `written_at` wrote it. The model stays for as long
     /// as the store does.
     fn put_model(
         &mut self,
         store: StoreId,
-        at: (Revision, Revision),
+        at: Revision,
+        written_at: Revision,
         id: ModelUlid,
         text: &str,
     ) -> Result<(), StoreError>;

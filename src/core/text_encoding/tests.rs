@@ -12,8 +12,8 @@ struct Pieces<'a> {
 
 impl Read for Pieces<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = self.size.min(buffer.len());
-        (&mut self.bytes).take(most as u64).read(buffer)
+        let limit = self.size.min(buffer.len());
+        (&mut self.bytes).take(limit as u64).read(buffer)
     }
 }
 

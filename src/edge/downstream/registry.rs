@@ -120,7 +120,7 @@ impl Registry {
             // The previous lease already ends together with this edge's own.
             return None;
         }
-        let lease = self.relay.grant((instance, at), own, now)?;
+        let lease = self.relay.grant(instance, at, own, now)?;
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX - 1);
         let (fresh_index, age_ms) = fresh.map_or((0, 0), |fresh| (fresh.index, millis(fresh.age(now)) + 1));
         Some(LeaseGranted { number, lease_ms: u32::try_from(millis(lease)).unwrap_or_default(), fresh_index, age_ms })

@@ -122,7 +122,7 @@ fn enforce<B: StateBatch>(
     match language {
         Some(Language::Openfga) => {
             let id = ModelUlid::new(context.now, context.op_id);
-            batch.put_model(store, (context.at, *written_at), id, text)
+            batch.put_model(store, context.at, *written_at, id, text)
         }
         Some(Language::Spicedb) | None => batch.enforce_schema(store, context.at, *written_at, text),
     }

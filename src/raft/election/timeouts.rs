@@ -33,7 +33,7 @@ fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> 
 /// if answers take three tenths, a lost heartbeat does not end the lease, since the previous and the next one are
 /// answered within the other three fifths; and an answer that is late by a tenth still counts. It must end before
 /// `shortest`, openraft's shortest election timeout.
-fn answer_limit(heartbeat: u64, (shortest, lease): (u64, u64)) -> u64 {
+fn answer_limit(heartbeat: u64, shortest: u64, lease: u64) -> u64 {
     heartbeat.max(lease * 2 / 5).min(shortest - 1)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn raft_config(options: &ReplicaOptions, abroad: bool) -> Result<Conf
     let heartbeat = u64::try_from(options.heartbeat.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: format!("{:016x}", options.membership.lineage),
-        heartbeat_interval: answer_limit(heartbeat, (shortest, longest)),
+        heartbeat_interval: answer_limit(heartbeat, shortest, longest),
         election_timeout_min: shortest,
         election_timeout_max: longest,
         enable_heartbeat: false,
@@ -88,17 +88,18 @@ mod tests {
     #[test]
     fn one_heartbeat_may_be_lost_however_far_away_the_voters_are_that_a_leader_can_lead() {
         // With the defaults, voters that are 300 ms away are among them.
-        assert_eq!(answer_limit(100, timeout((1000, 2000), false)), 400);
+        let (shortest, lease) = timeout((1000, 2000), false);
+        assert_eq!(answer_limit(100, shortest, lease), 400);
         for silence in SILENCES {
             for abroad in [false, true] {
                 let (shortest, lease) = timeout(silence, abroad);
-                let limit = answer_limit(1, (shortest, lease));
+                let limit = answer_limit(1, shortest, lease);
                 assert!(limit < shortest, "openraft wants some time between the two");
                 let answered = lease * 3 / 10;
                 assert!(answered + limit + answered <= lease, "{silence:?}: {limit}");
             }
         }
-        assert_eq!(answer_limit(450, (500, 1000)), 450, "never before the next heartbeat");
+        assert_eq!(answer_limit(450, 500, 1000), 450, "never before the next heartbeat");
     }
 
     #[test]

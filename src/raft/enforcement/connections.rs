@@ -158,8 +158,10 @@ impl PointConnection {
     pub fn new(
         points: Arc<EnforcementPoints>,
         store: StoreId,
-        (instance, registered_at): (u64, Revision),
-        (account, is_scoped): (SharedDeliveryState, bool),
+        instance: u64,
+        registered_at: Revision,
+        account: SharedDeliveryState,
+        is_scoped: bool,
     ) -> Self {
         let connection = rand::random();
         points.here.change(|known| {

@@ -105,7 +105,7 @@ impl EnforcementPoints {
                 leader_leases.leases.confirm(renewal.instance, renewal.confirmed);
                 leader_leases.places.insert(renewal.instance, from);
                 let Renewal { instance, registered_at, .. } = *renewal;
-                match leader_leases.leases.grant((instance, registered_at.index()), arrived, asked) {
+                match leader_leases.leases.grant(instance, registered_at.index(), arrived, asked) {
                     true => RenewalResult::Granted,
                     false if asked.is_some() && !leader_leases.table.is_registered(instance, registered_at) => {
                         RenewalResult::GivenUp
@@ -172,7 +172,7 @@ impl EnforcementPoints {
         PointRegistration { instance, at, .. }: PointRegistration,
     ) -> Result<(), Rejection> {
         let term = self.as_leader(|leader_leases, _| {
-            leader_leases.leases.give_up((instance, at));
+            leader_leases.leases.give_up(instance, at);
             leader_leases.leases.term()
         })?;
         let change = PointChange::GiveUp { instance, registered_at: Revision::new(at), term };
@@ -188,7 +188,7 @@ impl EnforcementPoints {
             // The term has changed, or the outcome is unknown: the current leader checks the point again.
             Ok(_) | Err(ProposeError::Unknown(_)) => Err(fencing_failed()),
             Err(ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. }) => {
-                self.as_leader(|leader_leases, _| leader_leases.leases.keep((instance, at)))?;
+                self.as_leader(|leader_leases, _| leader_leases.leases.keep(instance, at))?;
                 Err(fencing_failed())
             }
         }
@@ -198,7 +198,7 @@ impl EnforcementPoints {
     async fn end(&self, store: StoreId, instance: u64) -> LeaseRemainder {
         let readiness = self.as_leader(|leader_leases, now| {
             let (point, _) = leader_leases.table.registered().find(|(point, _)| point.instance == instance)?;
-            leader_leases.leases.give_up((point.instance, point.at));
+            leader_leases.leases.give_up(point.instance, point.at);
             Some((point, leader_leases.leases.readiness(point, u64::MAX, now)))
         })?;
         match readiness {

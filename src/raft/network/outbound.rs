@@ -219,7 +219,6 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         let address = self.address();
         let delegation = Delegation { to: self.target, vote, covering: last.map_or(0, |id| id.index) };
         let peers = &self.peers;
-        let to = (self.target, address.as_str());
         let interruptions = &mut self.interruptions;
         let sending = async {
             // If nearby members fail to reach the node this often, they may not be able to reach it at all.
@@ -227,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
             let delegated = if is_asked { delegate(peers, &delegation).await } else { Ok(None) };
             match delegated {
                 Ok(Some(reply)) => Ok(reply),
-                Ok(None) => send_snapshot(peers, to, vote, &snapshot).await,
+                Ok(None) => send_snapshot(peers, delegation.to, &address, vote, &snapshot).await,
                 Err(reason) => {
                     *interruptions += 1;
                     Err(CallError::Lost { address: address.clone(), reason })

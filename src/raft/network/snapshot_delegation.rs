@@ -158,7 +158,7 @@ impl Replica {
             return Err(unable(format!("this node has not applied entry {}", wanted.covering)));
         }
         let snapshot = self.snapshot_covering(wanted.covering).await.map_err(|error| unable(error.to_string()))?;
-        let sent = send_snapshot(self.peers(), (wanted.to, &address), wanted.vote, &snapshot).await;
+        let sent = send_snapshot(self.peers(), wanted.to, &address, wanted.vote, &snapshot).await;
         sent.map_err(|error| {
             if error.is_refusal() { unable(error.to_string()) } else { DelegationError::Interrupted(error.to_string()) }
         })

@@ -32,7 +32,8 @@ const READ_BYTES: u64 = 16 << 20;
 /// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
 pub(crate) async fn send_snapshot(
     peers: &Peers,
-    (to, address): (u64, &str),
+    to: u64,
+    address: &str,
     vote: Vote,
     snapshot: &Snapshot,
 ) -> Result<Vec<u8>, CallError> {

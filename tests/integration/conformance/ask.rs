@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
 use super::case::{Assertion, Verdict};
-use super::tree::{Forest, Judge, userset_text, usersets};
+use super::tree::{Forest, TreeEvaluator, userset_text, usersets};
 use crate::harness::wire::authzed::check_bulk_permissions_pair::Response;
 use crate::harness::wire::authzed::check_permission_response::Permissionship;
 use crate::harness::wire::authzed::{
@@ -102,13 +102,13 @@ impl Asker {
     }
 
     /// What single checks say of these, as assertions.
-    pub(super) async fn judged(&self, checks: Vec<String>) -> Result<Vec<Assertion>, String> {
-        let mut judged = Vec::new();
+    pub(super) async fn decided(&self, checks: Vec<String>) -> Result<Vec<Assertion>, String> {
+        let mut decided = Vec::new();
         for check in checks {
             let expected = self.check(check_item(&check)).await.map_err(|why| format!("{check}: {why}"))?;
-            judged.push(Assertion { check, context: None, expected });
+            decided.push(Assertion { check, context: None, expected });
         }
-        Ok(judged)
+        Ok(decided)
     }
 
     async fn check(&self, item: CheckBulkPermissionsRequestItem) -> Result<Verdict, String> {
@@ -159,8 +159,8 @@ impl Asker {
         let subject = item.subject.expect("an assertion names a subject");
         let start = userset_text(&resource, &item.permission);
         let forest = self.forest(resource, item.permission).await?;
-        let judge = Judge { forest: &forest, subject: &subject, exact: !self.has_caveats };
-        let is_in = judge.is_in(&start, &mut BTreeSet::new());
+        let evaluator = TreeEvaluator { forest: &forest, subject: &subject, exact: !self.has_caveats };
+        let is_in = evaluator.is_in(&start, &mut BTreeSet::new());
         Ok(match (is_in, self.has_caveats) {
             (true, false) => Verdict::Allowed,
             (true, true) => expected,

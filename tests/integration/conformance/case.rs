@@ -116,7 +116,7 @@ impl Case {
 }
 
 #[test]
-fn cases_are_read_and_judged() {
+fn cases_are_read_and_checked() {
     let text = "---\nschema: |+\n  definition user {}\n\n  definition doc {\n    relation viewer: user\n  }\n\nrelationships: >-\n  doc:a#viewer@user:x\n\n  doc:b#viewer@user:y#...\nassertions:\n  assertTrue:\n    - \"doc:a#viewer@user:x\"\n    - 'doc:b#viewer@user:y with {\"a\": 1}'\n  assertCaveated:\n    - 'doc:b#viewer@user:z'\n  assertFalse: []\n";
     let case = Case::parse(text).unwrap();
     assert_eq!(case.relationships, ["doc:a#viewer@user:x", "doc:b#viewer@user:y#..."]);

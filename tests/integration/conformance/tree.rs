@@ -32,16 +32,16 @@ pub(super) fn usersets(tree: &PermissionRelationshipTree) -> Vec<(ObjectReferenc
 /// The trees of a userset and of all that its leaves lead to, by [`userset_text`].
 pub(super) type Forest = BTreeMap<String, PermissionRelationshipTree>;
 
-/// Judges trees for one subject.
-pub(super) struct Judge<'a> {
+/// Checks trees for one subject.
+pub(super) struct TreeEvaluator<'a> {
     pub(super) forest: &'a Forest,
     pub(super) subject: &'a SubjectReference,
     /// Whether what is subtracted counts. With caveats it may not apply, and then the answer is only who may be in.
     pub(super) exact: bool,
 }
 
-impl Judge<'_> {
-    /// Whether the subject is in the userset; `within` are those that are being judged, since data may be cyclic.
+impl TreeEvaluator<'_> {
+    /// Whether the subject is in the userset; `within` are those that are being checked, since data may be cyclic.
     pub(super) fn is_in(&self, userset: &str, within: &mut BTreeSet<String>) -> bool {
         if self.is_itself(userset) {
             return true;

@@ -269,7 +269,7 @@ async fn relationships_follow_databases_behind_debezium() {
         }
     }
     let last = bench.postgres.sql("INSERT INTO passes (person) VALUES ('last') RETURNING id");
-    let revoked = bench.passes.judge(&format!("pass:{last}#holder@user:last")).await;
+    let revoked = bench.passes.verify(&format!("pass:{last}#holder@user:last")).await;
     assert!(revoked > 0, "passes were revoked");
 }
 

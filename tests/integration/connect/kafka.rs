@@ -273,7 +273,7 @@ async fn relationships_follow_topics_through_crashes() {
     let mut connector = bench.connector();
     bench.compare(&rows, "at first").await;
     bench.send(rows.give()).await;
-    let revoked = bench.passes.judge(&format!("pass:{}#holder@user:ada", rows.last_pass)).await;
+    let revoked = bench.passes.verify(&format!("pass:{}#holder@user:ada", rows.last_pass)).await;
     assert_eq!(revoked, 0, "what was revoked long ago never holds");
 
     let until = Instant::now() + Duration::from_secs(3);
@@ -298,7 +298,7 @@ async fn relationships_follow_topics_through_crashes() {
     }
     bench.compare(&rows, "with more partitions").await;
     bench.send(rows.give()).await;
-    bench.passes.judge(&format!("pass:{}#holder@user:ada", rows.last_pass)).await;
+    bench.passes.verify(&format!("pass:{}#holder@user:ada", rows.last_pass)).await;
     stop(&mut connector).await;
 
     // The broker drops what nobody has read.

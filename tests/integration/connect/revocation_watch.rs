@@ -33,7 +33,7 @@ impl Passes {
     }
 
     /// Waits until the watcher has seen this pass. Returns how many passes were revoked until then.
-    pub(super) async fn judge(&self, last: &str) -> usize {
+    pub(super) async fn verify(&self, last: &str) -> usize {
         eventually("the watcher sees the last pass", SETTLE_LIMIT, async || {
             let seen = self.seen.lock();
             assert_eq!(seen.back, Vec::<String>::new(), "what was revoked came back");

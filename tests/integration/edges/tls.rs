@@ -114,10 +114,10 @@ async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_take
     let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &flags).await.ready().await;
 
     let envoy = connect(&edge, &servers, Some("envoy")).await.expect("both know each other");
-    let judged = async |user: &str, path: &str| passes(&envoy, user, path).await.map_err(|status| status.code());
-    assert_eq!(judged("tom", "/documents/plan").await, Ok(true));
+    let decision = async |user: &str, path: &str| passes(&envoy, user, path).await.map_err(|status| status.code());
+    assert_eq!(decision("tom", "/documents/plan").await, Ok(true));
     for (user, path) in [("eve", "/documents/plan"), ("tom", "/others/plan"), ("tom", "/documents/../documents/plan")] {
-        assert_eq!(judged(user, path).await, Ok(false), "{user} {path}");
+        assert_eq!(decision(user, path).await, Ok(false), "{user} {path}");
     }
     for (who, name) in [("nobody", None), ("a stranger", Some("stranger"))] {
         // The refusal may come after the connection seems to be there.
@@ -137,16 +137,16 @@ async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_take
         if edge.log().contains("rules.toml:2:8") { Ok(()) } else { Err(edge.log()) }
     })
     .await;
-    assert_eq!(judged("tom", "/documents/plan").await, Ok(true));
+    assert_eq!(decision("tom", "/documents/plan").await, Ok(true));
     write(folder, "rules.toml", &rule("/files/{id}"));
     next.issue(folder, "edge");
     edge.inflict(Fault::Hangup);
-    eventually("the new rules are in force", SETTLE_LIMIT, async || match judged("tom", "/files/plan").await {
+    eventually("the new rules are in force", SETTLE_LIMIT, async || match decision("tom", "/files/plan").await {
         Ok(true) => Ok(()),
         other => Err(format!("{other:?} {}", edge.log())),
     })
     .await;
-    assert_eq!(judged("tom", "/documents/plan").await, Ok(false));
+    assert_eq!(decision("tom", "/documents/plan").await, Ok(false));
     let renewed = eventually("the new certificate is shown", SETTLE_LIMIT, async || {
         connect(&edge, &next, Some("envoy")).await.map_err(|error| format!("{error:?} {}", edge.log()))
     })

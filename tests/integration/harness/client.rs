@@ -235,7 +235,7 @@ pub(crate) enum Outcome {
     NothingWritten,
     /// The node says that it does not know, or the connection broke before it could say anything.
     Unknown,
-    /// The node judged the write, and refused it.
+    /// The node checked the write, and refused it.
     Refused,
 }
 

@@ -37,7 +37,7 @@ pub fn broken(history: &[Op], model: &Model) -> Vec<String> {
     }
     for (number, tries) in &changes {
         let found = effects.get(number).map_or(&[][..], Vec::as_slice);
-        if let Some(what) = judge(tries, found) {
+        if let Some(what) = violation(tries, found) {
             let tries: Vec<&Op> = tries.iter().map(|one| one.op).collect();
             broken.push(format!("change {number} {what}; in effect at {:?}: {tries:?}", indexes(found)));
         }
@@ -56,7 +56,7 @@ fn indexes(effects: &[&Effect]) -> Vec<u64> {
 }
 
 /// What is wrong with the attempts at one change, if anything is.
-fn judge(tries: &[Try<'_>], effects: &[&Effect]) -> Option<&'static str> {
+fn violation(tries: &[Try<'_>], effects: &[&Effect]) -> Option<&'static str> {
     if effects.len() > 1 {
         return Some("took effect more than once");
     }
@@ -76,7 +76,7 @@ fn judge(tries: &[Try<'_>], effects: &[&Effect]) -> Option<&'static str> {
     }
     let first = tries.iter().filter(|one| one.outcome.is_ok()).map(|one| one.op.seen.ended.number).min();
     let later = |one: &&Try<'_>| first.is_some_and(|first| first < one.op.seen.begun.number);
-    tries.iter().filter(later).any(|one| is_judgement(&one.outcome)).then_some("was judged anew after it took effect")
+    tries.iter().filter(later).any(|one| is_decision(&one.outcome)).then_some("was decided anew after it took effect")
 }
 
 /// Whether it certainly had no effect.
@@ -84,8 +84,8 @@ fn is_refusal(outcome: &Result<Acknowledged, ErrorCode>) -> bool {
     outcome.as_ref().is_err_and(|code| *code != ErrorCode::OutcomeUnknown)
 }
 
-/// Whether its content was judged, and refused.
-fn is_judgement(outcome: &Result<Acknowledged, ErrorCode>) -> bool {
+/// Whether its content was checked, and refused.
+fn is_decision(outcome: &Result<Acknowledged, ErrorCode>) -> bool {
     const NOT_LOOKED_AT: [ErrorCode; 6] = [
         ErrorCode::OutcomeUnknown,
         ErrorCode::Unavailable,

@@ -107,7 +107,7 @@ impl World {
         // A majority confirms this to the real leader only.
         let asked = Some(arrived).filter(|_| node == self.leader);
         let is_registered = self.log.registered.get(&who.instance).is_some_and(|known| known.at == at);
-        if self.nodes[node].leases.grant((who.instance, at), arrived, asked) {
+        if self.nodes[node].leases.grant(who.instance, at, arrived, asked) {
             self.send(Event::ToPoint(who, ToPoint::Granted(number, LEASE)));
         } else if node == self.leader && !is_registered {
             self.send(Event::ToPoint(who, ToPoint::Fenced));
@@ -129,7 +129,7 @@ impl World {
             self.counts.enforced += 1;
         }
         for (point, _) in awaited.into_iter().filter(|(_, readiness)| *readiness == PointReadiness::Silent) {
-            self.nodes[node].leases.give_up((point.instance, point.at));
+            self.nodes[node].leases.give_up(point.instance, point.at);
             self.send(Event::GiveUp(point, term));
         }
     }

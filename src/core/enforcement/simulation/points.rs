@@ -232,7 +232,7 @@ impl World {
             }
             ToNode::Renewal { at, number, confirmed } => {
                 process.relay.confirm(from.instance, confirmed);
-                let granted = process.relay.grant((from.instance, at), process.point.lease_left(now), now);
+                let granted = process.relay.grant(from.instance, at, process.point.lease_left(now), now);
                 let is_known = process.relay.is_registered(from.instance, at);
                 granted.map(|lease| ToPoint::Granted(number, lease)).or((!is_known).then_some(ToPoint::Fenced))
             }

@@ -138,7 +138,7 @@ impl Reader<'_> {
         name: &RelationName,
         of: AttributeType,
     ) -> Result<Option<ArgumentValue>, CheckError> {
-        let most = if of.is_set { limits::VALUES_PER_SET } else { 1 };
+        let limit = if of.is_set { limits::VALUES_PER_SET } else { 1 };
         let now = self.conditions.now();
         let meter = &mut self.meter;
         let mut values = SmallVec::<[ArgumentValue; 1]>::new();
@@ -155,7 +155,7 @@ impl Reader<'_> {
             if !row.qualifiers.expired(now) {
                 let is_value =
                     row.subject_type == of.value.name() && row.subject_relation.is_none() && row.qualifiers.is_empty();
-                match ArgumentValue::of_id(of.value, row.subject_id).filter(|_| is_value && values.len() < most) {
+                match ArgumentValue::of_id(of.value, row.subject_id).filter(|_| is_value && values.len() < limit) {
                     Some(value) => values.push(value),
                     None => is_usable = false,
                 }

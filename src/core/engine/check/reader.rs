@@ -102,11 +102,11 @@ impl<'a> Reader<'a> {
     pub(super) fn read_held(&mut self, member: MemberId, more: usize, subject: &Subject) -> Result<(), CheckError> {
         let plan = self.plan;
         let Body::Relation(relation) = &plan.member(member).body else { return Ok(()) };
-        let Some(most) = self.held.await_more(member, more) else { return Ok(()) };
+        let Some(limit) = self.held.await_more(member, more) else { return Ok(()) };
         let mut named = NamedObjects::default();
         for (side, reference) in named.iter_mut().zip(self.own_subjects(relation, subject)) {
             if let Some(reference) = reference
-                && !self.objects_of(member, relation, reference, most, side)?
+                && !self.objects_of(member, relation, reference, limit, side)?
             {
                 return Ok(());
             }
@@ -116,13 +116,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the objects on which the relation `member` names `subject`. Returns whether it read all of them: it stops
-    /// after about `most` rows, or [`MAX_CONTEXT_BYTES`] of contexts.
+    /// after about `limit` rows, or [`MAX_CONTEXT_BYTES`] of contexts.
     fn objects_of(
         &mut self,
         member: MemberId,
         relation: &RelationPlan,
         subject: &SubjectRef,
-        most: usize,
+        limit: usize,
         into: &mut HashMap<ObjectIx, Qualifiers>,
     ) -> Result<bool, CheckError> {
         let member = self.plan.member(member);
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         let meter = &mut self.meter;
         let mut end = Ok(());
         let mut bytes = 0;
-        let all = view.scan_if_few(&filter, most, &mut |row| {
+        let all = view.scan_if_few(&filter, limit, &mut |row| {
             end = meter.read();
             let TupleKey { resource, .. } = row.tuple.key;
             bytes += row.tuple.qualifiers.caveat.as_ref().map_or(0, |caveat| caveat.context_json.len());

@@ -80,14 +80,14 @@ impl ResourceLookup {
         })
     }
 
-    /// The next results, at most `most`; an empty list may be followed by more. `None` at the end. After an error there
+    /// The next results, at most `limit`; an empty list may be followed by more. `None` at the end. After an error there
     /// is no more.
     pub fn next_batch(
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
         turn: &BatchContext,
-        most: usize,
+        limit: usize,
     ) -> Result<Option<Vec<FoundResource>>, LookupError> {
         if self.is_suspended {
             return Ok(None);
@@ -98,7 +98,7 @@ impl ResourceLookup {
         self.spent.begin_batch(&turn.cancel_token);
         self.check_context.now = self.check_context.now.max(turn.now);
         let mut found = Vec::new();
-        match self.fill(plan, view, most.min(self.spent.bounds().batch_results), &mut found) {
+        match self.fill(plan, view, limit.min(self.spent.bounds().batch_results), &mut found) {
             Ok(more) => Ok((more || !found.is_empty()).then_some(found)),
             Err(error) if found.is_empty() || self.spent.is_brief() => Err(error),
             Err(error) => {
@@ -114,17 +114,17 @@ impl ResourceLookup {
         self.failed.is_none() && self.walk.is_over()
     }
 
-    /// Adds results until the batch is spent or there are `most`. False at the end.
+    /// Adds results until the batch is spent or there are `limit`. False at the end.
     fn fill(
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
-        most: usize,
+        limit: usize,
         found: &mut Vec<FoundResource>,
     ) -> Result<bool, LookupError> {
         let Self { wanted, subject, check_context, walk, spent, skip, position, .. } = self;
         let mut checks = SubjectChecks::new(plan, view, subject, check_context)?;
-        while !spent.batch_is_spent() && found.len() < most {
+        while !spent.batch_is_spent() && found.len() < limit {
             let Some(Candidate { object, certain }) = walk.take() else {
                 if walk.step(plan, view, &mut checks, spent)? {
                     continue;

@@ -73,10 +73,10 @@ impl Scan {
         spent: &mut LookupMeter,
         visit: &mut dyn FnMut(&TupleRow) -> Result<(), LookupError>,
     ) -> Result<bool, LookupError> {
-        let most = if spent.is_brief() { BRIEF_READS } else { ROWS_PER_READ };
+        let limit = if spent.is_brief() { BRIEF_READS } else { ROWS_PER_READ };
         let mut rows = 0_u64;
         let mut failed = Ok(());
-        let last = view.scan_lent(&self.filter, self.after.as_ref(), most as usize, &mut |row| {
+        let last = view.scan_lent(&self.filter, self.after.as_ref(), limit as usize, &mut |row| {
             rows += 1;
             failed = visit(row);
             if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -149,9 +149,9 @@ fn a_set_reaches_its_caveat_as_a_sorted_list_of_limited_length() {
         let values: Vec<String> = numbers.iter().map(|number| format!("doc:plan#numbers@int:{number}")).collect();
         bench_with("sorted(numbers)", &values).ask("doc:plan#top@user:ann").unwrap()
     };
-    let most = limits::VALUES_PER_SET as i64;
-    assert!(asked(vec![10, 9, -1]) && asked((0..most).collect()));
-    assert!(!asked(vec![9]) && !asked(Vec::new()) && !asked((0..=most).collect()));
+    let limit = limits::VALUES_PER_SET as i64;
+    assert!(asked(vec![10, 9, -1]) && asked((0..limit).collect()));
+    assert!(!asked(vec![9]) && !asked(Vec::new()) && !asked((0..=limit).collect()));
 }
 
 #[test]

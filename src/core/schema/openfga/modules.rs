@@ -25,11 +25,11 @@ impl Model {
         let bytes: usize = files.iter().map(|file| file.text.len()).sum();
         if bytes > limits::SCHEMA_BYTES || files.len() > limits::IMPORTED_FILES {
             let count = files.len();
-            let most = limits::SCHEMA_BYTES;
+            let limit = limits::SCHEMA_BYTES;
             let files_most = limits::IMPORTED_FILES;
             let message = format!(
                 "the model has {count} modules with {bytes} bytes; the limits are {files_most} modules \
-                                   and {most} bytes"
+                                   and {limit} bytes"
             );
             return Err(ModelError::of(&files, 0, |text| SchemaError::parse(text, 0, message)));
         }

@@ -131,11 +131,11 @@ fn is_reserved(name: &str) -> bool {
     matches!(name, "self" | "this")
 }
 
-fn check(name: &str, kind: &str, most: usize) -> Result<(), String> {
+fn check(name: &str, kind: &str, limit: usize) -> Result<(), String> {
     let is_allowed = |c: char| !c.is_whitespace() && !c.is_control() && !":#@*".contains(c);
-    if (1..=most).contains(&name.chars().count()) && name.chars().all(is_allowed) {
+    if (1..=limit).contains(&name.chars().count()) && name.chars().all(is_allowed) {
         return Ok(());
     }
     let shown: String = name.chars().take(80).collect();
-    Err(format!("{shown:?} is not a valid name of a {kind}: use 1 to {most} characters, without : # @ * and blanks"))
+    Err(format!("{shown:?} is not a valid name of a {kind}: use 1 to {limit} characters, without : # @ * and blanks"))
 }

@@ -105,8 +105,8 @@ impl<'a> Partials<'a> {
                     let found = self.ready.get(&name.value).map(Vec::as_slice).unwrap_or_default();
                     self.taken += found.iter().map(|member| weight(member)).sum::<usize>();
                     if self.taken > limits::SPLICED_PARTS {
-                        let most = limits::SPLICED_PARTS;
-                        let message = format!("the partials of this schema add more than {most} parts to definitions");
+                        let limit = limits::SPLICED_PARTS;
+                        let message = format!("the partials of this schema add more than {limit} parts to definitions");
                         return Err(refused(self.text, &name, message));
                     }
                     members.extend(found.iter().map(Rc::clone));

@@ -79,7 +79,7 @@ impl<'a> ChangeSet<'a> {
         before: Option<Row>,
         after: Option<Row>,
     ) -> Result<(), StoreError> {
-        self.owners.change(batch, (self.store, &self.state), (given(&before), given(&after)))?;
+        self.owners.change(batch, self.store, &self.state, given(&before), given(&after))?;
         self.forget(name, before, after);
         Ok(())
     }
@@ -148,7 +148,7 @@ impl<'a> ChangeSet<'a> {
                 batch.put_ledger(store, &SourceKey::Deleted(number, since, &name).key(), Some(&[]))?;
             }
         }
-        self.updates.extend(self.owners.write(batch, (store, &mut self.state), context)?);
+        self.updates.extend(self.owners.write(batch, store, &mut self.state, context)?);
         if !self.updates.is_empty() {
             let metadata_json = format!("{{\"source\":\"{}\"}}", self.name);
             batch.put_change(store, context.at, &context.change(self.updates, metadata_json))?;

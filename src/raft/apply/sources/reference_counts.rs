@@ -43,7 +43,8 @@ impl CountedTuple {
     /// Reads a relationship; `None` if the source may not change it.
     fn read<B: StateBatch>(
         batch: &mut B,
-        (store, state): (StoreId, &SourceState),
+        store: StoreId,
+        state: &SourceState,
         key: &TupleKey,
     ) -> Result<Option<Self>, StoreError> {
         let owned = state.owned(key.resource.object_type.as_str(), key.relation.as_str());
@@ -119,8 +120,10 @@ impl ReferenceCounts {
     pub(super) fn change<B: StateBatch>(
         &mut self,
         batch: &mut B,
-        source: (StoreId, &SourceState),
-        (before, after): (&[Tuple], &[Tuple]),
+        store: StoreId,
+        state: &SourceState,
+        before: &[Tuple],
+        after: &[Tuple],
     ) -> Result<(), StoreError> {
         if before == after {
             return Ok(());
@@ -137,13 +140,14 @@ impl ReferenceCounts {
     fn touch<B: StateBatch>(
         &mut self,
         batch: &mut B,
-        source: (StoreId, &SourceState),
+        store: StoreId,
+        state: &SourceState,
         Tuple { key, qualifiers }: &Tuple,
         then: fn(&mut CountedTuple, &Qualifiers),
     ) -> Result<(), StoreError> {
         if let Some(known) = self.touched.get_mut(key) {
             then(known, qualifiers);
-        } else if let Some(mut found) = CountedTuple::read(batch, source, key)? {
+        } else if let Some(mut found) = CountedTuple::read(batch, store, state, key)? {
             then(&mut found, qualifiers);
             self.touched.insert(key.clone(), found);
         }
@@ -154,7 +158,8 @@ impl ReferenceCounts {
     pub(super) fn write<B: StateBatch>(
         self,
         batch: &mut B,
-        (store, state): (StoreId, &mut SourceState),
+        store: StoreId,
+        state: &mut SourceState,
         context: CommandContext<'_>,
     ) -> Result<Vec<TupleUpdate>, StoreError> {
         let mut updates = Vec::with_capacity(self.touched.len());

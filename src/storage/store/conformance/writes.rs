@@ -205,7 +205,7 @@ pub(super) fn models_stay<S: StateStore>(store: &S) {
     for at in [2, 5, 7] {
         let mut batch = store.batch();
         assert!(!batch.has_model(STORE, id(at)).unwrap());
-        batch.put_model(STORE, (rev(at), rev(at / 3)), id(at), &format!("model {at}")).unwrap();
+        batch.put_model(STORE, rev(at), rev(at / 3), id(at), &format!("model {at}")).unwrap();
         assert!(batch.has_model(STORE, id(at)).unwrap());
         assert_eq!(batch.schema_revision(STORE).unwrap(), Some(rev(at)));
         batch.commit(rev(at)).unwrap();

@@ -150,12 +150,13 @@ impl ModelBatch for RocksBatch<'_> {
     fn put_model(
         &mut self,
         store: StoreId,
-        (at, written_at): (Revision, Revision),
+        at: Revision,
+        written_at: Revision,
         id: ModelUlid,
         text: &str,
     ) -> Result<(), StoreError> {
         self.order.note(at);
-        openfga_models::put(&self.generation, &mut self.batch, store, (at, written_at), (id, text));
+        openfga_models::put(&self.generation, &mut self.batch, store, at, written_at, id, text);
         self.schemas.insert(store, at);
         self.models.insert((store, id));
         Ok(())

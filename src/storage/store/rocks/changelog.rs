@@ -14,7 +14,8 @@ use super::options::Family;
 pub(super) fn visit(
     db: &Database,
     store: StoreId,
-    (after, through): (Revision, Revision),
+    after: Revision,
+    through: Revision,
     visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     // Both lie at or below the applied revision, so neither overflows.

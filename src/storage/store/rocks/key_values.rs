@@ -49,7 +49,8 @@ pub(super) fn get_all(generation: &DatabaseInstance, places: &[Vec<u8>]) -> Resu
 pub(super) fn visit(
     generation: &DatabaseInstance,
     store: StoreId,
-    (from, until): (&[u8], &[u8]),
+    from: &[u8],
+    until: &[u8],
     visit: KeyValueVisitor<'_>,
 ) -> Result<(), StoreError> {
     let from = place(store, from);

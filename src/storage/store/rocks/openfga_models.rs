@@ -57,8 +57,10 @@ pub(super) fn put(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,
     store: StoreId,
-    (at, written_at): (Revision, Revision),
-    (id, text): (ModelUlid, &str),
+    at: Revision,
+    written_at: Revision,
+    id: ModelUlid,
+    text: &str,
 ) {
     let place = key(BY_ID, store, id.to_bytes());
     batch.put_cf(generation.handle(Family::Meta), place, values::encode_revision(at));
@@ -146,7 +148,7 @@ mod tests {
         let id = |at: u64| ModelUlid::new(TimestampMs(at), 0);
         for at in 1..5 {
             let mut batch = store.batch();
-            batch.put_model(tenant, (rev(at), rev(at)), id(at), "model").unwrap();
+            batch.put_model(tenant, rev(at), rev(at), id(at), "model").unwrap();
             batch.put_schema(StoreId::DEFAULT, rev(at), "schema").unwrap();
             batch.put_assertions(tenant, rev(at), id(at), b"x").unwrap();
             batch.expire_below(rev(at - 1));

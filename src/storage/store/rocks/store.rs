@@ -119,7 +119,7 @@ impl StoreCatalog for RocksStore {
 
 impl KeyValues for RocksStore {
     fn kept(&self, store: StoreId, from: &[u8], until: &[u8], visit: KeyValueVisitor<'_>) -> Result<(), StoreError> {
-        key_values::visit(&self.generation(), store, (from, until), visit)
+        key_values::visit(&self.generation(), store, from, until, visit)
     }
 }
 
@@ -198,7 +198,7 @@ impl StateStore for RocksStore {
         if after >= through {
             return Ok(());
         }
-        changelog::visit(generation.db(), store, (after, through), visit)
+        changelog::visit(generation.db(), store, after, through, visit)
     }
 
     fn expired_changes(&self, store: StoreId) -> Result<ExpiredChanges, StoreError> {

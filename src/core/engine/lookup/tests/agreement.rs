@@ -120,7 +120,7 @@ impl World<'_> {
         &self,
         question: &ResourceQuestion,
         position: u64,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<FoundResource>, LookupError> {
         let now = self.check_context.now;
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
@@ -130,7 +130,7 @@ impl World<'_> {
         while let Some(batch) = lookup.next_batch(self.plan, self.view, &BatchContext::default(), usize::MAX)? {
             all.extend(batch);
         }
-        all.truncate(most);
+        all.truncate(limit);
         Ok(all)
     }
 

@@ -199,7 +199,8 @@ fn schema_block(yaml: &str) -> String {
 #[test]
 #[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
 fn the_conformance_schemas_are_read() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR").expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
+    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
     let mut read = 0;
     for entry in std::fs::read_dir(&folder).expect("the folder is readable") {
         let path = entry.expect("the folder is readable").path();
