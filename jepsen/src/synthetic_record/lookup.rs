@@ -24,11 +24,11 @@ impl Simulation {
         let (request, answer) = match self.random.random_range(0..5) {
             0 => {
                 let user = names("eve");
-                let answer = found(resources(&state, rules(("user", "eve")), ("desk", "use"), &user));
+                let answer = found(resources(&state, rules(("user", "eve")), "desk", "use", &user));
                 (Request::Resources { mode, kind: desk, permission: names("use"), user, page: Some(1) }, answer)
             }
             1 => {
-                let answer = found(resources(&state, rules(("user", "ann")), ("memo", "see"), "ann"));
+                let answer = found(resources(&state, rules(("user", "ann")), "memo", "see", "ann"));
                 (
                     Request::Resources { mode, kind: names("memo"), permission: see, user: names("ann"), page: None },
                     answer,
