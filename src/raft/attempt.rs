@@ -1,8 +1,9 @@
 //! The result of one attempt to propose, and its form between nodes.
 
+use serde::{Deserialize, Serialize, Serializer};
+
 use crate::network::Rejection;
 use crate::proposal::{Applied, ProposeError};
-use serde::{Deserialize, Serialize, Serializer};
 
 /// The result of one attempt to propose.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -1,8 +1,9 @@
 //! Notices that the wall clock of this node differs from those of the other members. Relationships expire by it, and
 //! certificates are checked by it, so a wrong one denies access on this node alone.
 
-use crate::replica::Replica;
 use std::fmt;
+
+use crate::replica::Replica;
 
 /// Clocks may differ by this much, in milliseconds. Synchronised ones differ by far less.
 const MAX_SKEW_MS: i64 = 10_000;

@@ -4,8 +4,9 @@
 //! clock of a leader knows better how much time has passed. So a time that is ahead of it by more than the grace period
 //! is trusted only after it has lasted that long: until then the clocks can be corrected, and nothing is lost.
 
-use quorate_core::model::TimestampMs;
 use std::time::Duration;
+
+use quorate_core::model::TimestampMs;
 
 /// The trusted view of the time.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! The time, as far as a majority of the voters agrees.
 
 use std::collections::BTreeSet;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

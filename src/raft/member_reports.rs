@@ -2,10 +2,12 @@
 //!
 //! A report is a message of the API layer; nothing here reads it.
 
+use std::time::Duration;
+
+use futures::future::join_all;
+
 use crate::network::CallError;
 use crate::replica::Replica;
-use futures::future::join_all;
-use std::time::Duration;
 
 /// The answer of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,12 +3,13 @@
 //! These times are not exact, and must not be used where that matters: an answer is as old as the message that it
 //! answers.
 
-use parking_lot::Mutex;
-use quorate_core::model::TimestampMs;
-use quorate_runtime::clock::{WallClock, monotonic};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_core::model::TimestampMs;
+use quorate_runtime::clock::{WallClock, monotonic};
 
 /// How long a reported time is used, counted from the message that it answers. A leader hears from each member several
 /// times a second.

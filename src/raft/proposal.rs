@@ -1,10 +1,12 @@
 //! The interface for the services: propose a command, and learn where it was applied and with which outcome.
 
-use crate::{CommandBody, Outcome};
+use std::time::Instant;
+
 use futures::future::BoxFuture;
 use quorate_core::model::{Effect, Error, ErrorCode, Revision};
 use serde::{Deserialize, Serialize};
-use std::time::Instant;
+
+use crate::{CommandBody, Outcome};
 
 /// The result of an entry that was committed and applied. The same on every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

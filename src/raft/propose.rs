@@ -11,12 +11,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-
 use quorate_runtime::clock::{WallClock, monotonic};
 #[cfg(feature = "mutants")]
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::part_of_trace;
-
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
@@ -375,9 +373,11 @@ impl<W: Future<Output: Send> + Send + 'static> Drop for Unattended<W> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
     use tokio::sync::oneshot;
+
+    use super::*;
 
     #[tokio::test]
     async fn it_ends_with_and_without_somebody_who_waits() {

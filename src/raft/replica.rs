@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use openraft::async_runtime::watch::WatchReceiver;
-
 use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftLogStorage;
 use quorate_core::model::{Revision, SuspensionHistory};

@@ -1,10 +1,11 @@
 //! Why a replica does not start, or stops by itself.
 
+use openraft::errors::Fatal;
+use quorate_storage::store::StoreError;
+
 use crate::log::LogError;
 use crate::openraft_types::TypeConfig;
 use crate::{FeatureLevel, SupportedLevels};
-use openraft::errors::Fatal;
-use quorate_storage::store::StoreError;
 
 /// Why a replica could not be opened or made.
 #[derive(Debug, thiserror::Error)]
@@ -61,9 +62,11 @@ pub(crate) fn cause_of(fault: &Fatal<TypeConfig>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use openraft::{ErrorSubject, ErrorVerb, StorageError};
     use std::io;
+
+    use openraft::{ErrorSubject, ErrorVerb, StorageError};
+
+    use super::*;
 
     #[test]
     fn a_fault_of_the_disk_is_told_without_terms_of_the_library() {

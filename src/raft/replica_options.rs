@@ -1,10 +1,12 @@
 //! What a replica needs to know of its node.
 
-use crate::history_retention::HistoryOptions;
-use crate::network::Announcement;
-use quorate_storage::store::StoreOptions;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use quorate_storage::store::StoreOptions;
+
+use crate::history_retention::HistoryOptions;
+use crate::network::Announcement;
 
 /// A node's cluster, and its id there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,6 @@ use quorate_storage::store::Footprint;
 use crate::apply::ClusterSettings;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
-
 use crate::state_machine::AppliedMark;
 use crate::{NodeAddress, SupportedLevels};
 

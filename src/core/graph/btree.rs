@@ -11,10 +11,9 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::entry::{Entry, Id};
 use super::id_interner::Ids;
 use super::relationship_kinds::RelationshipKinds;
-
-use super::entry::{Entry, Id};
 use crate::store::ScanOrder;
 
 /// All relationships in one order. A clone shares all nodes.

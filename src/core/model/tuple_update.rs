@@ -1,8 +1,9 @@
 //! Changes to tuples and the preconditions that guard them.
 
+use serde::{Deserialize, Serialize};
+
 use super::TupleFilter;
 use super::tuple::Tuple;
-use serde::{Deserialize, Serialize};
 
 /// What to do with one tuple.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

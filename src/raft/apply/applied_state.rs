@@ -1,10 +1,12 @@
 //! The replicated record beside the tuples: the position in the log, and the cluster's own data.
 
-use crate::NodeIdentity;
-use crate::openraft_types::{LogId, StoredMembership};
+use std::collections::BTreeSet;
+
 use quorate_core::model::{Revision, TimestampMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+
+use crate::NodeIdentity;
+use crate::openraft_types::{LogId, StoredMembership};
 
 /// The applied state, written in the same batch as the effects of the entries that it covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! What applying a command knows besides the command and the state: its index, time, author and feature level.
 
+use quorate_core::model::{Author, Revision, TimestampMs};
+
 use super::SourceTable;
 use crate::FeatureLevel;
-use quorate_core::model::{Author, Revision, TimestampMs};
 
 /// The context of a command.
 #[derive(Debug, Clone, Copy)]

@@ -5,9 +5,10 @@
 //! that pace, and openraft has a separate limit for answers ([`answer_limit`]). It sends one at a time to each member, and
 //! combines those that become due meanwhile into one when the answer arrives.
 
+use std::time::Duration;
+
 use crate::leader::LeaderWatch;
 use crate::state_machine::Raft;
-use std::time::Duration;
 
 /// Sends a heartbeat every `interval` while this node leads others, for as long as the replica lives.
 pub(crate) async fn send_heartbeats(raft: Raft, mut leader: LeaderWatch, interval: Duration) {

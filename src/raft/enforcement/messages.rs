@@ -1,9 +1,11 @@
 //! Messages between nodes about enforcement points. Variants are appended.
 
-use crate::network::Rejection;
+use std::time::Duration;
+
 use quorate_core::model::{Revision, StoreId};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+
+use crate::network::Rejection;
 
 /// A request from one node to another.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,12 +1,14 @@
 //! Forwards lease renewals of the points connected to this node to the leader. Renewals that arrive at about the same
 //! time are sent together, so that one read index is enough for all of them.
 
-use super::EnforcementPoints;
-use super::messages::{PointRequest, Renewal, RenewalResult, RenewalResults};
-use quorate_runtime::clock::monotonic;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use quorate_runtime::clock::monotonic;
 use tokio::sync::{mpsc, oneshot};
+
+use super::EnforcementPoints;
+use super::messages::{PointRequest, Renewal, RenewalResult, RenewalResults};
 
 /// How long a renewal waits for others.
 const RENEWAL_BATCH_DELAY: Duration = Duration::from_millis(50);

@@ -3,11 +3,12 @@
 //! The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
 //! unsynced data in a crash.
 
-use super::keys::Record;
-use crate::codec::CodecError;
 use std::fmt::Debug;
 use std::io;
 use std::ops::ControlFlow;
+
+use super::keys::Record;
+use crate::codec::CodecError;
 
 /// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
 pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;

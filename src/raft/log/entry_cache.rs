@@ -1,8 +1,9 @@
 //! The last entries of the log, in memory: each follower's replication and apply read them again right after they were
 //! appended.
 
-use crate::openraft_types::Entry;
 use std::collections::VecDeque;
+
+use crate::openraft_types::Entry;
 
 /// The maximum number of kept entries.
 pub(super) const MAX_ENTRIES: usize = 4096;

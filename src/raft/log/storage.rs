@@ -25,15 +25,14 @@ use quorate_runtime::log_warn;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+use super::device::{LogChange, LogDevice, LogError, LogSpace};
+use super::entry_cache::EntryCache;
 use super::flusher::LogCounters;
 use super::keys;
 use super::keys::Record;
 use super::rocks::RocksDevice;
 use crate::blocking;
 use crate::codec;
-
-use super::device::{LogChange, LogDevice, LogError, LogSpace};
-use super::entry_cache::EntryCache;
 use crate::entry_record::record_of;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
 
@@ -386,11 +385,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
 #[cfg(test)]
 mod tests {
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_std::LeaderId;
+
     use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use super::*;
     use crate::openraft_types::LogId;
-    use openraft::EntryPayload;
-    use openraft::impls::leader_id_std::LeaderId;
 
     fn entry(index: u64) -> Entry {
         let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };

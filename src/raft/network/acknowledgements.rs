@@ -4,10 +4,12 @@
 //! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader and stops it. The loss of
 //! one node must not stop the leader: the node is sent nothing more while this leader leads, and the log says why.
 
-use crate::openraft_types::{LogId, Vote};
+use std::collections::HashMap;
+
 use parking_lot::Mutex;
 use quorate_runtime::log_error;
-use std::collections::HashMap;
+
+use crate::openraft_types::{LogId, Vote};
 
 /// The highest log id that each node acknowledged to the leader of one vote.
 #[derive(Debug, Default)]
@@ -66,9 +68,10 @@ impl Acknowledgements {
 
 #[cfg(test)]
 mod tests {
+    use openraft::vote::RaftLeaderId as _;
+
     use super::*;
     use crate::openraft_types::LogId;
-    use openraft::vote::RaftLeaderId as _;
 
     const NODE: u64 = 7;
 

@@ -1,9 +1,10 @@
 //! The announcement that a node sends with every message and every reply: its supported feature levels, and its
 //! locality.
 
-use crate::{FeatureLevel, SupportedLevels};
 use quorate_core::model::{Locality, PlaceName};
 use quorate_wire::quorate::peer::Announcement as Message;
+
+use crate::{FeatureLevel, SupportedLevels};
 
 /// What a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]

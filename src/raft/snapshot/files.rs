@@ -2,12 +2,13 @@
 //!
 //! A folder that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
 
-use quorate_runtime::log_warn;
-use quorate_storage::store::FileEntry;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use quorate_runtime::log_warn;
+use quorate_storage::store::FileEntry;
 
 /// A snapshot's folder and its list of files. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -7,7 +7,6 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-
 use std::{fs, io};
 
 use openraft::storage::Snapshot as RaftSnapshot;

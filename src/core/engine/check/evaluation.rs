@@ -5,7 +5,6 @@
 use std::ops::ControlFlow;
 
 use super::breadth_first::{BreadthFirstSearch, SearchState};
-
 use super::memo::{Memo, Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx, TruthBound};
 use super::outcome::CheckOutcome;

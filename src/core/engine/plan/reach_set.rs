@@ -1,7 +1,8 @@
 //! Sets of members: which of them each kind of subject can have at all. `reachability.rs` computes them.
 
-use super::ids::{MemberId, SubjectKind};
 use std::sync::OnceLock;
+
+use super::ids::{MemberId, SubjectKind};
 
 /// A set of members.
 #[derive(Debug)]

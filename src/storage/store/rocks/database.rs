@@ -1,9 +1,10 @@
 //! The engine's database: its column families, its single records and its errors.
 
+use rocksdb::{ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};
+
 use super::super::StoreError;
 use super::keys::MetaRecord;
 use super::options::Family;
-use rocksdb::{ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};
 
 /// No column family is created or dropped after opening, so their handles need no lock.
 pub(super) type Database = DBWithThreadMode<SingleThreaded>;

@@ -1,9 +1,10 @@
 //! Files and folders whose changes survive a power cut. Knows nothing of their content.
 
-use super::super::StoreError;
 use std::fs::File;
 use std::path::Path;
 use std::{fs, io};
+
+use super::super::StoreError;
 
 /// Adds the operation and the path to an IO error.
 pub(super) fn failed<'a>(doing: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> StoreError + 'a {

@@ -1,9 +1,10 @@
 //! The revisions that are being read. The collector of history must keep them until the readers are gone.
 
-use parking_lot::Mutex;
-use quorate_core::model::Revision;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_core::model::Revision;
 
 /// Readers by revision.
 #[derive(Debug, Default)]
