@@ -108,7 +108,7 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     fn evaluate_caveat(&mut self, caveat: &CaveatUse, meter: &mut Meter) -> Result<Verdict, CheckError> {
-        let verdict = match self.evaluate(caveat, meter)? {
+        let verdict = match self.run_caveat(caveat, meter)? {
             Ok(CaveatOutcome::True) => Verdict::True,
             Ok(CaveatOutcome::False) => Verdict::False,
             // This tuple excludes: a granting one does not count if the schema lacks its caveat.
@@ -126,7 +126,7 @@ impl<'a> QualifierEvaluator<'a> {
     /// Why the verdict on a tuple is open: the missing parameters, or the failure as an error.
     pub(super) fn missing(&self, qualifiers: &Qualifiers, meter: &mut Meter) -> Result<BTreeSet<String>, CheckError> {
         let Some(caveat) = &qualifiers.caveat else { return Ok(BTreeSet::new()) };
-        match self.evaluate(caveat, meter)?? {
+        match self.run_caveat(caveat, meter)?? {
             CaveatOutcome::True | CaveatOutcome::False => Ok(BTreeSet::new()),
             CaveatOutcome::Missing(names) => Ok(names),
         }
@@ -148,7 +148,7 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     fn explain_caveat(&self, caveat: &CaveatUse, meter: &mut Meter) -> Result<CaveatProof, CheckError> {
-        let result = match self.evaluate(caveat, meter)? {
+        let result = match self.run_caveat(caveat, meter)? {
             Ok(CaveatOutcome::True) => CaveatResult::True,
             Ok(CaveatOutcome::False) => CaveatResult::False,
             Ok(CaveatOutcome::Missing(names)) => CaveatResult::Missing(names.into_iter().collect()),
@@ -168,7 +168,11 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     /// The inner error is the caveat's own and only leaves its value open; the outer one ends the check.
-    fn evaluate(&self, caveat: &CaveatUse, meter: &mut Meter) -> Result<Result<CaveatOutcome, CheckError>, CheckError> {
+    fn run_caveat(
+        &self,
+        caveat: &CaveatUse,
+        meter: &mut Meter,
+    ) -> Result<Result<CaveatOutcome, CheckError>, CheckError> {
         meter.spend_on_caveat(|steps| self.evaluate_within(caveat, steps))
     }
 

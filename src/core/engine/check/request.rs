@@ -5,7 +5,7 @@ use foldhash::{HashMap, HashMapExt};
 use super::batch::SubjectChecks;
 use super::context::CheckContext;
 use super::evaluation::Evaluation;
-use super::name_resolution::{kind, member, resource_member, subject_kind};
+use super::name_resolution::{resource_member, subject_kind};
 use super::outcome::CheckOutcome;
 use super::qualifiers::QualifierEvaluator;
 use crate::caveat::CaveatContext;

@@ -97,7 +97,7 @@ fn arrow_follows(arrow: &Arrow, set: &ReachSet) -> bool {
 }
 
 /// For each member, those whose body refers to it.
-fn dependents(members: &[Member]) -> Vec<Vec<MemberId>> {
+pub(super) fn dependents(members: &[Member]) -> Vec<Vec<MemberId>> {
     let mut dependents = vec![Vec::new(); members.len()];
     for (id, member) in member_ids(members).zip(members) {
         each_reference(member, &mut |target| {

@@ -11,8 +11,8 @@ use rocksdb::Cache;
 use rocksdb::checkpoint::Checkpoint;
 
 use super::super::{CheckpointInfo, FileEntry, StoreError};
-use super::data_folder;
 use super::database::{Database, engine, read_meta};
+use super::durable_files;
 use super::instance::{open_read_only, read_retained};
 use super::keys::MetaRecord;
 use super::options::StoreOptions;

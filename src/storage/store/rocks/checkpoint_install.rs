@@ -15,7 +15,7 @@ use super::data_folder::GenerationId;
 use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::options::Family;
-use super::{RocksStore, data_folder};
+use super::{RocksStore, durable_files};
 
 /// The steps of an install, in order. Tests stop at each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,6 @@
 //! another name, so a generation without `CURRENT` is a whole database too, and is never removed as a leftover.
 
 use std::fs::{File, TryLockError};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 

@@ -1,6 +1,7 @@
 //! Files and folders whose changes survive a power cut. Knows nothing of their content.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 use std::{fs, io};
 

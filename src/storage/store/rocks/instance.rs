@@ -22,7 +22,7 @@ use super::mvcc::LATEST;
 use super::options::{Family, StoreOptions};
 use super::pins::Pins;
 use super::store_catalog::StoreCache;
-use super::{data_folder, mvcc, options, schema_releases, values, wal_repair, write_times};
+use super::{durable_files, mvcc, options, schema_releases, values, wal_repair, write_times};
 
 /// The format of the whole database: keys, values, column families. A newer format is refused.
 const FORMAT: u32 = 1;

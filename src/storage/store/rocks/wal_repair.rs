@@ -13,7 +13,7 @@ use std::path::Path;
 use quorate_runtime::log_warn;
 
 use super::super::StoreError;
-use super::data_folder;
+use super::durable_files;
 use super::durable_files::failed;
 
 /// The unit in which the engine reads the file. A record that does not fit into the rest of a block is split.
