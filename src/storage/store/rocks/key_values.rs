@@ -85,7 +85,7 @@ pub(super) fn remove_data(
     store: StoreId,
 ) -> Result<(), StoreError> {
     let mut any = false;
-    visit(generation, store, (&[], &[u8::MAX; 16]), &mut |_, _| {
+    visit(generation, store, &[], &[u8::MAX; 16], &mut |_, _| {
         any = true;
         std::ops::ControlFlow::Break(())
     })?;
