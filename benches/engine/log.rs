@@ -74,7 +74,7 @@ async fn start(folder: &Path) -> (Arc<Replica>, Revision) {
         store: StoreId::DEFAULT,
         replaces: None,
         orphan_guards: Vec::new(),
-        judged_at: Revision::ZERO,
+        validated_at: Revision::ZERO,
         expired_by: TimestampMs(0),
         text: SCHEMA.to_owned(),
         request: None,

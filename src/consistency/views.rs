@@ -248,7 +248,7 @@ impl ViewSource for ReplicaViews {
             };
             // Checked again: the node may have been removed while this read waited.
             self.is_member()?;
-            Ok(self.graphs.in_front_of(store, self.store.view(store, revision)?))
+            Ok(self.graphs.view_over(store, self.store.view(store, revision)?))
         }
         .boxed()
     }

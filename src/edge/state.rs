@@ -98,7 +98,7 @@ impl State {
 
     /// The schema for a check. For a subject `type:id#relation`, the object decides which one.
     pub(crate) fn plan(&self, resource: &ObjectRef, subject: &ObjectRef) -> &Plan {
-        self.chosen(|rollout| rollout.judges(resource, subject))
+        self.chosen(|rollout| rollout.covers_check(resource, subject))
     }
 
     /// The schema for a list that is requested for an object.

@@ -28,13 +28,13 @@ impl FeatureLevel {
     /// as text, and every node reads it.
     pub const PREFIXED_ANNOTATIONS: Self = Self(4);
     /// The matches of wide filters are searched before a change is proposed.
-    pub const JUDGED_CHANGES: Self = Self(4);
+    pub const PRESCANNED_CHANGES: Self = Self(4);
     /// There are stores beside the default one.
     pub const STORES: Self = Self(4);
     /// A store has versions of its schema beside the active one.
     pub const SCHEMA_VERSIONS: Self = Self(5);
     /// Apply limits how much may have been written since a change was validated.
-    pub const BOUNDED_JUDGEMENTS: Self = Self(5);
+    pub const BOUNDED_PRESCANS: Self = Self(5);
     /// A part of the checks can be tried with another schema.
     pub const SHADOWS: Self = Self(5);
     /// Relationships can follow a user's source, and are then owned by its rows.
@@ -95,7 +95,7 @@ impl SupportedLevels {
     /// The levels of this program. Builds with debug assertions lower the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
     /// so that a test can run a cluster of mixed versions with one program; release builds ignore the variable.
     #[must_use]
-    pub fn of_this_program() -> Self {
+    pub fn supported_here() -> Self {
         let highest = if cfg!(debug_assertions) { max_of_test() } else { None };
         Self { highest: highest.unwrap_or(Self::OURS.highest), ..Self::OURS }
     }

@@ -213,7 +213,7 @@ pub(crate) fn bulk_tuples(body: &CommandBody) -> Option<usize> {
     bulk(match body.change() {
         CommandBody::WriteTuples(write) => write.updates.len(),
         CommandBody::DeleteStep(step) => of_step(step.delete.limit),
-        CommandBody::JudgedChange(prescanned) => match &prescanned.change {
+        CommandBody::Prescanned(prescanned) => match &prescanned.change {
             TupleChange::Write(write) => write.updates.len(),
             TupleChange::DeleteStep(step) => of_step(step.delete.limit),
             TupleChange::Delete(_) => 0,

@@ -125,7 +125,7 @@ fn point() -> RegisterPoint {
         lease_ms: 3000,
         successor_of: Some(6),
         key: "edge".into(),
-        most_of_key: 20,
+        max_points_of_key: 20,
     }
 }
 
@@ -157,7 +157,7 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
         store,
         replaces: Some(revision),
         orphan_guards: vec![filter()],
-        judged_at: revision,
+        validated_at: revision,
         expired_by: TimestampMs(6),
         text: "definition user {}".into(),
         request: keyed(),
@@ -178,7 +178,7 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
         share: "10%".parse().unwrap(),
         replaces: Some(revision),
         orphan_guards: vec![filter()],
-        judged_at: revision,
+        validated_at: revision,
         expired_by: TimestampMs(6),
     });
     let rollout = ChangeReleases { store, change: rollout };
@@ -198,7 +198,7 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
         ("delete_step", CommandBody::DeleteStep(DeleteStep { delete: delete.clone(), after: Some(key()) })),
         ("create_store", CommandBody::CreateStore(create)),
         ("delete_store", CommandBody::DeleteStore(DeleteStore { ulid })),
-        ("judged_change", CommandBody::JudgedChange(PrescannedChange { change: TupleChange::Delete(delete), found })),
+        ("judged_change", CommandBody::Prescanned(PrescannedChange { change: TupleChange::Delete(delete), found })),
         ("set_shadow", CommandBody::SetShadow(SetShadow { store, trial: Some(trial()) })),
         ("change_releases", CommandBody::ChangeReleases(rollout)),
         ("keep_once", CommandBody::ChangeReleases(ChangeReleases { store, change: keep })),
@@ -489,7 +489,7 @@ fn proposal_messages(golden: &mut Golden) {
         Refusal::TooManyCounters { limit },
         Refusal::WouldOrphan { position: 1, example: key() },
         Refusal::FloorsChanged { current: revision },
-        Refusal::JudgementOutdated,
+        Refusal::ValidationOutdated,
         Refusal::KeyReused,
         Refusal::WrongLevel { current: FeatureLevel::STORES },
         Refusal::MembersChanged,

@@ -42,7 +42,7 @@ impl<S: StateStore> InMemoryLog<S> {
         let shadows = RunningShadows::default();
         shadows.follow(applier.shadows());
         let log = Self { applier: Mutex::new(applier), applied, floors, shadows };
-        let to = SupportedLevels::of_this_program().highest;
+        let to = SupportedLevels::supported_here().highest;
         if to > FeatureLevel::FIRST {
             // Refused if the store already has that level.
             let raise = CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() });

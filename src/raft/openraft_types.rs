@@ -41,7 +41,7 @@ impl fmt::Display for Command {
             CommandBody::SetHomeRegion { .. } => "set the home region",
             CommandBody::RemoveExpired(_) => "remove what has expired",
             CommandBody::DeleteStep(_) => "delete some tuples",
-            CommandBody::JudgedChange(_) => "change tuples, prescanned",
+            CommandBody::Prescanned(_) => "change tuples, prescanned",
             CommandBody::CreateStore(_) => "create a store",
             CommandBody::DeleteStore(_) => "delete a store",
             CommandBody::SetShadow(_) => "set a shadow",

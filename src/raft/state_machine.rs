@@ -348,7 +348,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::ChangePoints(_) => Some(0),
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
-        | CommandBody::JudgedChange(_)
+        | CommandBody::Prescanned(_)
         | CommandBody::ChangeReleases(_)
         | CommandBody::ChangeSource(_)
         | CommandBody::WriteSchema(_)
@@ -495,7 +495,7 @@ mod tests {
                 store,
                 replaces: None,
                 orphan_guards: vec![],
-                judged_at: Revision::ZERO,
+                validated_at: Revision::ZERO,
                 expired_by: TimestampMs(0),
                 text: String::new(),
                 request: None,

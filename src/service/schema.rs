@@ -111,7 +111,7 @@ impl SchemaService {
                         store: call.store,
                         replaces: validated.replaces,
                         orphan_guards: guards.iter().map(|guard| guard.filter.clone()).collect(),
-                        judged_at: validated.at,
+                        validated_at: validated.at,
                         expired_by: validated.expired_by,
                         text: text.clone(),
                         request: keyed.clone(),

@@ -146,7 +146,8 @@ impl ReleaseService {
                     return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
                 }
                 let orphan_guards = guards.iter().map(|guard| guard.filter.clone()).collect();
-                let start = StartRollout { version: id, by, share, replaces, orphan_guards, judged_at: at, expired_by };
+                let start =
+                    StartRollout { version: id, by, share, replaces, orphan_guards, validated_at: at, expired_by };
                 let started = self.change_releases(call, ReleaseChange::StartRollout(start)).await?;
                 match started.outcome {
                     Ok(_) => return self.released(call, id, started.revision, started.repeated),

@@ -287,7 +287,7 @@ pub fn schema_change(node: &TestNode, text: &str) -> CommandBody {
         store: STORE,
         replaces: current.metadata().schema().expect("readable").map(|schema| schema.revision),
         orphan_guards: Vec::new(),
-        judged_at: current.revision(),
+        validated_at: current.revision(),
         expired_by: TimestampMs(0),
         text: text.to_owned(),
         request: None,

@@ -178,7 +178,7 @@ impl Model {
 
     /// Counts the cases with expired tuples, before the command changes the state.
     fn note(&mut self, state: &State, index: u64, body: &CommandBody, count: Option<u64>) {
-        self.prescanned += u64::from(matches!(body, CommandBody::JudgedChange(_)));
+        self.prescanned += u64::from(matches!(body, CommandBody::Prescanned(_)));
         if let CommandBody::RemoveExpired(remove) = body {
             self.removals.push((index, remove.until, count.unwrap_or(0)));
             let is_renewed = |key: &&TupleKey| state.tuples.get(*key).is_some_and(|it| !is_over(it, remove.until));
@@ -285,7 +285,7 @@ impl State {
             }
             CommandBody::DeleteTuples(delete) => Some(CommandResult::removal(delete, self.removes(delete))),
             CommandBody::DeleteStep(step) => Some(CommandResult::removal(&step.delete, self.removes_some(step, None))),
-            CommandBody::JudgedChange(PrescannedChange { change, found }) => {
+            CommandBody::Prescanned(PrescannedChange { change, found }) => {
                 let mut result = self.decide_prescanned(change, found);
                 if !self.knows(change, found) {
                     (result.done, result.count, result.updates) = (false, None, Vec::new());

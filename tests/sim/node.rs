@@ -291,7 +291,7 @@ impl Node {
 }
 
 fn outcome(me: usize, reply: Result<Reply, Status>) -> Result<Reply, CallError> {
-    reply.map_err(|status| CallError::of_status(address_of(me), &status))
+    reply.map_err(|status| CallError::from_status(address_of(me), &status))
 }
 
 /// Everything that a process does after its start.
@@ -440,7 +440,7 @@ impl Boot {
 fn announcement(id: usize) -> Announcement {
     let region = if id.is_multiple_of(2) { "east" } else { "west" };
     let locality = Locality { region: Some(PlaceName::new(region).expect("a name")), zone: None };
-    Announcement { levels: SupportedLevels::of_this_program(), locality }
+    Announcement { levels: SupportedLevels::supported_here(), locality }
 }
 
 /// A monotonic clock's rate: right, a little wrong, or very wrong.

@@ -26,37 +26,37 @@ pub enum EqualitySide {
 impl ArgumentValue {
     /// True or false.
     #[must_use]
-    pub fn of_bool(flag: bool) -> Self {
+    pub fn from_bool(flag: bool) -> Self {
         Self(Value::Bool(flag))
     }
 
     /// The value that `id` spells.
     #[must_use]
-    pub fn of_id(of: ValueType, id: &str) -> Option<Self> {
+    pub fn from_id(of: ValueType, id: &str) -> Option<Self> {
         of.read(id).map(Self)
     }
 
     /// A sorted list of values of one type.
     #[must_use]
-    pub fn of_set(values: impl IntoIterator<Item = Self>) -> Self {
+    pub fn from_set(values: impl IntoIterator<Item = Self>) -> Self {
         let mut values: Vec<Value> = values.into_iter().map(|value| value.0).collect();
         values.sort_by(order);
         Self(Value::list(values))
     }
 
     /// A value from the context of a request. The error says what was expected.
-    pub(crate) fn of_context(of: &ParameterType, json: &Json) -> Result<Self, String> {
+    pub(crate) fn from_context(of: &ParameterType, json: &Json) -> Result<Self, String> {
         convert(Dialect::Spicedb, of, json).map(Self)
     }
 
     /// A constant of a schema. Unlike a number of a context, a whole number is exact, and refused if it is too large.
-    pub(crate) fn of_constant(of: &ParameterType, json: &Json) -> Result<Self, String> {
+    pub(crate) fn from_constant(of: &ParameterType, json: &Json) -> Result<Self, String> {
         match (of, json) {
             (ParameterType::Int | ParameterType::Uint, Json::Number(number)) if !number.is_f64() => {
                 convert(Dialect::Openfga, of, &Json::String(number.to_string())).map(Self)
             }
             (ParameterType::List(inner), Json::Array(elements)) => {
-                let elements = elements.iter().map(|element| Self::of_constant(inner, element).map(|it| it.0));
+                let elements = elements.iter().map(|element| Self::from_constant(inner, element).map(|it| it.0));
                 Ok(Self(Value::list(elements.collect::<Result<_, _>>()?)))
             }
             _ => convert(Dialect::Openfga, of, json).map(Self),

@@ -105,7 +105,7 @@ impl GraphWriter {
     /// The scope without the relation that has the most relationships: for starting again with less when memory does
     /// not suffice. `None` if nothing would be left.
     #[must_use]
-    pub fn scope_without_most(&self) -> Option<RelationSet> {
+    pub fn scope_without_largest(&self) -> Option<RelationSet> {
         let kinds = &self.next.kinds;
         let mut counts = vec![(0_usize, None); kinds.len()];
         let mut count = |entry: &Entry| {

@@ -141,7 +141,7 @@ pub enum RolloutBy {
 impl Rollout {
     /// Whether the new version decides a check. For a subject `type:id#relation`, the object counts.
     #[must_use]
-    pub fn judges(&self, resource: &ObjectRef, subject: &ObjectRef) -> bool {
+    pub fn covers_check(&self, resource: &ObjectRef, subject: &ObjectRef) -> bool {
         self.has(match self.by {
             RolloutBy::Subject => subject,
             RolloutBy::Resource => resource,
@@ -286,7 +286,7 @@ mod tests {
         let one = |wanted| (0..).map(|n| object(&format!("user:{n}"))).find(|it| by_subject.has(it) == wanted).unwrap();
         let inside = one(true);
         let outside = one(false);
-        assert!(by_subject.judges(&outside, &inside) && !by_subject.judges(&inside, &outside));
-        assert!(by_resource.judges(&inside, &outside) && !by_resource.judges(&outside, &inside));
+        assert!(by_subject.covers_check(&outside, &inside) && !by_subject.covers_check(&inside, &outside));
+        assert!(by_resource.covers_check(&inside, &outside) && !by_resource.covers_check(&outside, &inside));
     }
 }

@@ -197,7 +197,7 @@ impl<'a> AttributeIndex<'a> {
             match argument {
                 Argument::Context(_) => {}
                 Argument::Constant(json) => {
-                    ArgumentValue::of_constant(of, json).map_err(|reason| format!("{}: {reason}", place()))?;
+                    ArgumentValue::from_constant(of, json).map_err(|reason| format!("{}: {reason}", place()))?;
                 }
                 Argument::Attribute(attribute) => {
                     let has = self.type_of(definition, attribute)?;

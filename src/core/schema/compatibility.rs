@@ -454,7 +454,8 @@ mod tests {
         let before = spicedb::parse(SCHEMA).expect("valid");
         for (from, to, expected) in cases {
             assert!(SCHEMA.contains(from), "{from}");
-            let after = spicedb::parse_unjudged(&SCHEMA.replacen(from, to, 1)).unwrap_or_else(|e| panic!("{to}: {e}"));
+            let after = spicedb::parse_without_validation(&SCHEMA.replacen(from, to, 1))
+                .unwrap_or_else(|e| panic!("{to}: {e}"));
             assert_eq!([matters(&before, &after), matters(&after, &before)], expected, "{to}");
         }
     }

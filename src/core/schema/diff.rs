@@ -398,7 +398,8 @@ mod tests {
         ];
         for (from, to, expected) in cases {
             let old = spicedb::parse(OLD).expect("valid");
-            let new = spicedb::parse_unjudged(&OLD.replacen(from, to, 1)).unwrap_or_else(|e| panic!("{to}: {e}"));
+            let new =
+                spicedb::parse_without_validation(&OLD.replacen(from, to, 1)).unwrap_or_else(|e| panic!("{to}: {e}"));
             let found: Vec<_> = diff(&old, &new).expect("small").iter().map(shown).collect();
             assert_eq!(found, *expected, "{from} → {to}");
         }
@@ -413,7 +414,7 @@ mod tests {
         let types: Vec<_> = (0..1000).map(|n| format!("type{n}")).collect();
         let relation = |types: &str| {
             let text = format!("definition user {{}}\ndefinition doc {{\n relation own: {types}\n}}");
-            spicedb::parse_unjudged(&text).expect("readable")
+            spicedb::parse_without_validation(&text).expect("readable")
         };
         let few = relation("user");
         let many = relation(&types.join(" | "));

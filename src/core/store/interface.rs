@@ -437,16 +437,16 @@ pub trait StateBatch: ModelBatch {
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError>;
 
     /// What the key-value table has under `key`, this batch's writes included.
-    fn ledger(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+    fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Reads key-value table keys ahead, all at once, which costs less than one by one. Changes no answer.
-    fn fetch_ledger(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
+    fn prefetch_values(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
         let _ = (store, keys);
         Ok(())
     }
 
     /// Stores `value` under `key` in the key-value table; `None` deletes the key.
-    fn put_ledger(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError>;
+    fn put_value(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError>;
 
     /// Reads tuples ahead of their look-ups, all at once, which costs less than one by one. Changes no answer.
     fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
@@ -604,7 +604,7 @@ pub trait KeyValues: Send + Sync {
     fn kept(&self, store: StoreId, from: &[u8], until: &[u8], visit: KeyValueVisitor<'_>) -> Result<(), StoreError>;
 
     /// What `store` keeps under `key`.
-    fn kept_under(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn stored_value(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let behind = [key, &[0]].concat();
         let mut found = None;
         self.kept(store, key, &behind, &mut |_, value| {

@@ -189,7 +189,7 @@ pub(super) struct Staged {
     requests: BTreeMap<(StoreId, IdempotencyKey), Option<RequestRecord>>,
     directory: BTreeMap<StoreId, Option<StoreRecord>>,
     /// `None` for a deleted key.
-    ledger: BTreeMap<(StoreId, Vec<u8>), Option<Vec<u8>>>,
+    key_values: BTreeMap<(StoreId, Vec<u8>), Option<Vec<u8>>>,
     meta: BTreeMap<MetaKey, Vec<u8>>,
 }
 
@@ -213,16 +213,16 @@ impl StateBatch for MemoryBatch<'_> {
         Ok(latest.and_then(|(at, what)| Some((*at, what.clone()?))))
     }
 
-    fn ledger(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let place = (store, key.to_vec());
-        match self.staged.ledger.get(&place) {
+        match self.staged.key_values.get(&place) {
             Some(own) => Ok(own.clone()),
-            None => Ok(read(&self.state).ledger.get(&place).cloned()),
+            None => Ok(read(&self.state).key_values.get(&place).cloned()),
         }
     }
 
-    fn put_ledger(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
-        self.staged.ledger.insert((store, key.to_vec()), value.map(<[u8]>::to_vec));
+    fn put_value(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
+        self.staged.key_values.insert((store, key.to_vec()), value.map(<[u8]>::to_vec));
         Ok(())
     }
 
@@ -419,10 +419,10 @@ impl StateBatch for MemoryBatch<'_> {
                 None => drop(state.requests.remove(&place)),
             }
         }
-        for (place, value) in self.staged.ledger {
+        for (place, value) in self.staged.key_values {
             match value {
-                Some(value) => drop(state.ledger.insert(place, value)),
-                None => drop(state.ledger.remove(&place)),
+                Some(value) => drop(state.key_values.insert(place, value)),
+                None => drop(state.key_values.remove(&place)),
             }
         }
         state.directory.extend(self.staged.directory);
@@ -502,7 +502,7 @@ impl KeyValues for MemoryStore {
         let within = |key: &[u8]| key >= from && key < until;
         let found: Vec<(Vec<u8>, Vec<u8>)> = {
             let state = read(&state);
-            let all = state.ledger.iter().filter(|((of, key), _)| *of == store && within(key));
+            let all = state.key_values.iter().filter(|((of, key), _)| *of == store && within(key));
             all.map(|((_, key), value)| (key.clone(), value.clone())).collect()
         };
         for (key, value) in found {

@@ -31,7 +31,7 @@ pub struct MemoryState {
     pub(super) requests: BTreeMap<(StoreId, IdempotencyKey), RequestRecord>,
     /// `None` for a deleted store.
     pub(super) directory: BTreeMap<StoreId, Option<StoreRecord>>,
-    pub(super) ledger: BTreeMap<(StoreId, Vec<u8>), Vec<u8>>,
+    pub(super) key_values: BTreeMap<(StoreId, Vec<u8>), Vec<u8>>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -321,7 +321,7 @@ impl<S: StateStore> Applier<S> {
             }
             CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
             CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),
-            CommandBody::JudgedChange(change) => tuples::apply_prescanned(store, batch, context, change),
+            CommandBody::Prescanned(change) => tuples::apply_prescanned(store, batch, context, change),
             CommandBody::CreateStore(create) => stores::create(store, batch, context, create, ""),
             CommandBody::DeleteStore(delete) => {
                 let Self { floors, shadows, points, sources, suspensions, .. } = self;
@@ -361,7 +361,7 @@ fn scans(entry: &Entry) -> bool {
         CommandBody::Authored(_) | CommandBody::UndoTuples(_) => true,
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
-        | CommandBody::JudgedChange(_)
+        | CommandBody::Prescanned(_)
         | CommandBody::ChangeReleases(_) => true,
         CommandBody::WriteSchema(write) => !write.orphan_guards.is_empty(),
         CommandBody::ChangeCounter(_)

@@ -130,8 +130,8 @@ impl PointTable {
     /// Makes room for one more point of a key: fenced points are removed first, the oldest before the others.
     fn make_room(&mut self, register: &RegisterPoint) -> Result<(), Refusal> {
         let of_key = self.registered().filter(|(_, point)| point.key == register.key).count();
-        if of_key >= register.most_of_key as usize {
-            return Err(Refusal::TooManyPoints { limit: register.most_of_key.into() });
+        if of_key >= register.max_points_of_key as usize {
+            return Err(Refusal::TooManyPoints { limit: register.max_points_of_key.into() });
         }
         if self.by_instance.len() < limits::POINTS {
             return Ok(());

@@ -26,19 +26,19 @@ pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author>
 
 /// Notes that every change after this command has its time.
 pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
-    batch.put_ledger(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
+    batch.put_value(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
 }
 
 /// The entry after which the changes of all stores have their times, and its own time; `None` below that level.
 pub fn timed_since(key_values: &dyn KeyValues) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
-    let Some(record) = key_values.kept_under(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
+    let Some(record) = key_values.stored_value(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
     codec::decode(&record).map(Some).map_err(|e| StoreError::Corrupt { place: "times of writes", what: e.to_string() })
 }
 
 /// Notes the time of a command that changes answers, and is in no changelog.
 pub(super) fn note_time<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
     let key = [&[TIMES][..], &(!context.now.0).to_be_bytes(), &(!context.at.index()).to_be_bytes()].concat();
-    batch.put_ledger(StoreId::DEFAULT, &key, Some(&[]))
+    batch.put_value(StoreId::DEFAULT, &key, Some(&[]))
 }
 
 /// The latest of those commands that `is_wanted`, by its index and time.
@@ -91,7 +91,7 @@ pub(super) fn undo<S: StateStore>(
 ) -> Result<Outcome, StoreError> {
     // Of a deletion that history no longer needs, some nodes still have a trace, and others none.
     if *planned_at < store.oldest() {
-        return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
     }
     let view = store.view(write.store, store.applied())?;
     for update in &write.updates {
@@ -99,7 +99,7 @@ pub(super) fn undo<S: StateStore>(
         let replaced = if update.kind.replaces() { tuples::other_values(&*view.tuples(), key)? } else { Vec::new() };
         for key in replaced.iter().map(|other| &other.tuple.key).chain([key]) {
             if view.metadata().last_change(key, view.revision())?.is_some_and(|(at, _)| at > *planned_at) {
-                return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+                return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             }
         }
     }

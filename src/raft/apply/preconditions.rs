@@ -42,7 +42,7 @@ pub(super) fn preconditions(
             None => Some(first_match(view, &condition.filter, now)?.is_some()),
             Some((since, matches)) => since.is_matched(view, &condition.filter, matches, now)?,
         };
-        let Some(matched) = matched else { return Ok(Some(Refusal::JudgementOutdated)) };
+        let Some(matched) = matched else { return Ok(Some(Refusal::ValidationOutdated)) };
         let holds = match condition.kind {
             PreconditionKind::MustMatch => matched,
             PreconditionKind::MustNotMatch => !matched,
@@ -113,7 +113,8 @@ pub(super) fn unexpired_deletions(
     let mut more = false;
     view.tuples().scan(&delete.filter, None, &mut |row| {
         let is_over = row.tuple.qualifiers.expired(now);
-        let (into, room) = if is_over { (&mut expired, DeleteTuples::EXPIRED_ALONG) } else { (&mut living, limit) };
+        let (into, room) =
+            if is_over { (&mut expired, DeleteTuples::MAX_EXPIRED_PER_DELETION) } else { (&mut living, limit) };
         if into.len() < room {
             into.push(row.tuple);
         } else if delete.allow_partial || !is_over {
@@ -146,7 +147,7 @@ pub(super) fn step(
     let mut take = |tuple: Tuple| {
         expired += usize::from(tuple.qualifiers.expired(now));
         tuples.push(tuple);
-        full = tuples.len() - expired >= limit || expired >= DeleteTuples::EXPIRED_ALONG;
+        full = tuples.len() - expired >= limit || expired >= DeleteTuples::MAX_EXPIRED_PER_DELETION;
         if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     let end = match known {
@@ -212,21 +213,21 @@ pub(super) struct OrphanGuards<'a> {
     pub(super) store: StoreId,
     pub(super) filters: &'a [TupleFilter],
     /// Up to this revision, the filters are known to match nothing.
-    pub(super) judged_at: Revision,
+    pub(super) validated_at: Revision,
     /// The time by which everything that they do match has expired.
     pub(super) expired_by: TimestampMs,
 }
 
 impl<'a> OrphanGuards<'a> {
     pub(super) fn of(write: &'a WriteSchema) -> Self {
-        let WriteSchema { store, orphan_guards, judged_at, expired_by, .. } = write;
-        Self { store: *store, filters: orphan_guards, judged_at: *judged_at, expired_by: *expired_by }
+        let WriteSchema { store, orphan_guards, validated_at, expired_by, .. } = write;
+        Self { store: *store, filters: orphan_guards, validated_at: *validated_at, expired_by: *expired_by }
     }
 }
 
 /// Refuses when a tuple written after the check would be orphaned, or when the check is not valid.
 ///
-/// If no tuple changed after `judged_at`, no guard matches: the proposer checked. Live tuples that changed since then
+/// If no tuple changed after `validated_at`, no guard matches: the proposer checked. Live tuples that changed since then
 /// are checked here. The schema cannot have changed in between: its revision was compared before.
 pub(super) fn orphans<S: StateStore>(
     store: &S,
@@ -235,13 +236,13 @@ pub(super) fn orphans<S: StateStore>(
     now: TimestampMs,
     level: FeatureLevel,
 ) -> Result<Option<Refusal>, StoreError> {
-    let OrphanGuards { store: id, filters, judged_at, expired_by } = against;
-    if *judged_at < store.oldest() || *judged_at > view.revision() || now < *expired_by {
-        return Ok(Some(Refusal::JudgementOutdated));
+    let OrphanGuards { store: id, filters, validated_at, expired_by } = against;
+    if *validated_at < store.oldest() || *validated_at > view.revision() || now < *expired_by {
+        return Ok(Some(Refusal::ValidationOutdated));
     }
     let guards = FilterIndex::new(filters.iter().enumerate());
-    let Some(doubtful) = written(store, *id, *judged_at, view.revision(), &guards, level)? else {
-        return Ok(Some(Refusal::JudgementOutdated));
+    let Some(doubtful) = written(store, *id, *validated_at, view.revision(), &guards, level)? else {
+        return Ok(Some(Refusal::ValidationOutdated));
     };
     let tuples = view.tuples();
     let mut first: Option<(usize, TupleKey)> = None;

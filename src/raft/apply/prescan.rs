@@ -27,7 +27,7 @@ pub(super) fn written<S: StateStore>(
     filters: &FilterIndex<'_>,
     level: FeatureLevel,
 ) -> Result<Option<BTreeSet<TupleKey>>, StoreError> {
-    let is_bounded = level >= FeatureLevel::BOUNDED_JUDGEMENTS;
+    let is_bounded = level >= FeatureLevel::BOUNDED_PRESCANS;
     let mut written = BTreeSet::new();
     let mut read = 0;
     store.changes(id, after, through, &mut |_, record| {

@@ -168,7 +168,8 @@ fn check_start<S: StateStore>(
         return Ok(None);
     }
     let view = store.view(id, store.applied())?;
-    let StartRollout { orphan_guards, judged_at, expired_by, .. } = start;
-    let guards = OrphanGuards { store: id, filters: orphan_guards, judged_at: *judged_at, expired_by: *expired_by };
+    let StartRollout { orphan_guards, validated_at, expired_by, .. } = start;
+    let guards =
+        OrphanGuards { store: id, filters: orphan_guards, validated_at: *validated_at, expired_by: *expired_by };
     preconditions::orphans(store, &*view, &guards, context.now, context.level)
 }

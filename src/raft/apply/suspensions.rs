@@ -110,7 +110,7 @@ pub(super) fn forget_ended<B: StateBatch>(
     if history.complete_from == before {
         return Ok(());
     }
-    batch.put_ledger(KEY_VALUE_STORE, &[PREFIX], Some(&codec::encode(&history.complete_from)))
+    batch.put_value(KEY_VALUE_STORE, &[PREFIX], Some(&codec::encode(&history.complete_from)))
 }
 
 /// Removes the suspensions of a store that is deleted.
@@ -125,12 +125,12 @@ pub(super) fn forget<B: StateBatch>(
 }
 
 fn put<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, new: Suspension) -> Result<(), StoreError> {
-    batch.put_ledger(KEY_VALUE_STORE, &key(&new), Some(&codec::encode(&new)))?;
+    batch.put_value(KEY_VALUE_STORE, &key(&new), Some(&codec::encode(&new)))?;
     history.insert(new);
     Ok(())
 }
 
 fn delete<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, gone: &Suspension) -> Result<(), StoreError> {
     history.remove(gone);
-    batch.put_ledger(KEY_VALUE_STORE, &key(gone), None)
+    batch.put_value(KEY_VALUE_STORE, &key(gone), None)
 }

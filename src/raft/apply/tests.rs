@@ -104,13 +104,13 @@ fn schema_validated_at(
 ) -> CommandBody {
     let replaces = replaces.map(Revision::new);
     let text = "definition user {}".to_owned();
-    let judged_at = Revision::new(at);
+    let validated_at = Revision::new(at);
     let expired_by = TimestampMs(expired_by);
     CommandBody::WriteSchema(WriteSchema {
         store: STORE,
         replaces,
         orphan_guards,
-        judged_at,
+        validated_at,
         expired_by,
         text,
         request: None,
@@ -419,7 +419,7 @@ fn of_the_data_apply_looks_only_at_what_came_after_the_validation() {
         schema_validated_at(8, 0, Some(4), guards()),
     ]);
     let refused = |r| Outcome::Refused(r);
-    let outdated = Outcome::Refused(Refusal::JudgementOutdated);
+    let outdated = Outcome::Refused(Refusal::ValidationOutdated);
     assert_eq!(outcomes[3], Outcome::Done);
     assert_eq!(outcomes[5], refused(Refusal::WouldOrphan { position: 0, example: key(2, 2) }));
     assert_eq!(outcomes[6..], [outdated.clone(), outdated, Outcome::Done]);
@@ -458,7 +458,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         // The found matches are not part of the request, and are tested separately.
         | CommandBody::Authored(_)
         | CommandBody::UndoTuples(_)
-        | CommandBody::JudgedChange(_) => {}
+        | CommandBody::Prescanned(_) => {}
     }
     body
 }

@@ -129,7 +129,7 @@ pub(super) fn delete<S: StateStore>(
             let (expired, mut tuples): (Vec<_>, Vec<_>) = tuples.into_iter().partition(is_over);
             let count = tuples.len() as u64;
             if count <= delete.limit && end.is_some() {
-                return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+                return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             }
             tuples.extend(expired);
             (count <= delete.limit).then_some(DeletionBatch { tuples, count, partial: false })
@@ -182,7 +182,7 @@ pub(super) fn apply_prescanned<S: StateStore>(
 ) -> Result<Outcome, StoreError> {
     let view = before(store, prescanned.change.store())?;
     let Some(since) = PrescanDelta::read(store, &*view, prescanned, context.level)? else {
-        return Ok(Outcome::Refused(Refusal::JudgementOutdated));
+        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
     };
     match &prescanned.change {
         TupleChange::Write(change) => write(store, batch, context, change, Some(&since)),

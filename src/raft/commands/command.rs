@@ -85,7 +85,7 @@ pub enum CommandBody {
     /// Delete a store with all its content.
     DeleteStore(DeleteStore),
     /// Change tuples, or remove those that match a filter, using matches found before.
-    JudgedChange(PrescannedChange),
+    Prescanned(PrescannedChange),
     /// Start or end the trial of another schema.
     SetShadow(SetShadow),
     /// Change the schema versions that a store has beside the active one.
@@ -117,7 +117,7 @@ impl CommandBody {
             Self::ChangeCounter(change) => Some(change.store),
             Self::SetFloors(set) => Some(set.store),
             Self::RemoveExpired(remove) => Some(remove.store),
-            Self::JudgedChange(prescanned) => Some(prescanned.change.store()),
+            Self::Prescanned(prescanned) => Some(prescanned.change.store()),
             Self::SetShadow(set) => Some(set.store),
             Self::ChangeReleases(change) => Some(change.store),
             Self::Ingest(ingest) => Some(ingest.store),
@@ -147,7 +147,7 @@ impl CommandBody {
             Self::Authored(authored) => return authored.change.keyed(),
             Self::UndoTuples(undo) => (undo.write.store, &undo.write.request),
             Self::ChangeCounter(change) => (change.store, &change.request),
-            Self::JudgedChange(PrescannedChange { change, .. }) => return Some((change.store(), change.request()?)),
+            Self::Prescanned(PrescannedChange { change, .. }) => return Some((change.store(), change.request()?)),
             Self::Modelled(change) => return Some((change.store()?, change.request()?)),
             Self::ChangeReleases(change) => return Some((change.store, change.change.request()?)),
             Self::AdmitNode(_)
@@ -172,8 +172,7 @@ impl CommandBody {
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
         match self {
-            Self::WriteTuples(write)
-            | Self::JudgedChange(PrescannedChange { change: TupleChange::Write(write), .. })
+            Self::WriteTuples(write) | Self::Prescanned(PrescannedChange { change: TupleChange::Write(write), .. })
                 if write.replaces_values() =>
             {
                 FeatureLevel::ATTRIBUTES
@@ -190,7 +189,7 @@ impl CommandBody {
             Self::RemoveExpired(_) => FeatureLevel::EXPIRATION,
             Self::DeleteStep(_) => FeatureLevel::DELETION_IN_STEPS,
             Self::CreateStore(_) | Self::DeleteStore(_) => FeatureLevel::STORES,
-            Self::JudgedChange(_) => FeatureLevel::JUDGED_CHANGES,
+            Self::Prescanned(_) => FeatureLevel::PRESCANNED_CHANGES,
             Self::SetShadow(_) => FeatureLevel::SHADOWS,
             Self::ChangeSuspensions(_) => FeatureLevel::SUSPENSIONS,
             Self::ChangeReleases(change) => change.change.level(),
@@ -262,7 +261,7 @@ pub struct DeleteTuples {
 impl DeleteTuples {
     /// The number of expired tuples that a deletion also removes at most. The others are left for the removal of
     /// expired tuples: one entry must not delay those after it.
-    pub const EXPIRED_ALONG: usize = 10_000;
+    pub const MAX_EXPIRED_PER_DELETION: usize = 10_000;
 }
 
 /// One step of a deletion by filter. It begins where the previous step ended, to skip what was already removed: removed
@@ -288,7 +287,7 @@ pub struct WriteSchema {
     pub orphan_guards: Vec<TupleFilter>,
     /// Up to this revision, the filters are known to match nothing: apply checks only later writes, so that its work
     /// does not grow with the data.
-    pub judged_at: Revision,
+    pub validated_at: Revision,
     /// The latest time by which a tuple that they do match has expired: before that time the check is not valid.
     pub expired_by: TimestampMs,
     /// The new text.
@@ -460,7 +459,7 @@ pub enum Refusal {
         current: Revision,
     },
     /// What was found when the change was validated no longer decides it. Validate again.
-    JudgementOutdated,
+    ValidationOutdated,
     /// The idempotency key was used for another request.
     KeyReused,
     /// The state is below the level that the command needs, or already at or above the level that the command sets.

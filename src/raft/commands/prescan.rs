@@ -110,7 +110,7 @@ impl<P: Into<CommandBody> + Into<TupleChange>> From<Prescanned<P>> for CommandBo
     fn from(Prescanned { change, found }: Prescanned<P>) -> Self {
         match found {
             None => change.into(),
-            Some(found) => Self::JudgedChange(PrescannedChange { change: change.into(), found }),
+            Some(found) => Self::Prescanned(PrescannedChange { change: change.into(), found }),
         }
     }
 }

@@ -116,7 +116,7 @@ impl Proposal for WriteTuples {
                 WriteRefusal::PreconditionFailed { position: *position }
             }
             Outcome::Refused(Refusal::AlreadyExists { key }) => WriteRefusal::AlreadyExists { key: key.clone() },
-            Outcome::Refused(Refusal::JudgementOutdated) => WriteRefusal::Outdated,
+            Outcome::Refused(Refusal::ValidationOutdated) => WriteRefusal::Outdated,
             Outcome::Refused(Refusal::OwnedBySource { relation, source }) => {
                 WriteRefusal::Owned { relation: relation.clone(), source: source.clone() }
             }
@@ -197,7 +197,7 @@ impl Proposal for Deletion {
             Outcome::Refused(Refusal::TooManyDeletes { limit }) => {
                 Some(Err(DeleteRefusal::TooManyDeletes { limit: *limit }))
             }
-            Outcome::Refused(Refusal::JudgementOutdated) => Some(Err(DeleteRefusal::Outdated)),
+            Outcome::Refused(Refusal::ValidationOutdated) => Some(Err(DeleteRefusal::Outdated)),
             Outcome::Refused(Refusal::OwnedBySource { relation, source }) => {
                 Some(Err(DeleteRefusal::Owned { relation: relation.clone(), source: source.clone() }))
             }
@@ -235,7 +235,7 @@ impl Proposal for WriteSchema {
             Outcome::Done => Some(Ok(())),
             // Validating again finds the rollout.
             Outcome::Refused(
-                Refusal::SchemaChanged { .. } | Refusal::JudgementOutdated | Refusal::RolloutUnderWay { .. },
+                Refusal::SchemaChanged { .. } | Refusal::ValidationOutdated | Refusal::RolloutUnderWay { .. },
             ) => Some(Err(SchemaRefusal::Outdated)),
             Outcome::Refused(Refusal::WouldOrphan { position, example }) => {
                 Some(Err(SchemaRefusal::WouldOrphan { position: *position, example: example.clone() }))

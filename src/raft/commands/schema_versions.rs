@@ -92,7 +92,7 @@ pub struct StartRollout {
     /// See [`WriteSchema`](crate::WriteSchema).
     pub orphan_guards: Vec<TupleFilter>,
     /// See [`WriteSchema`](crate::WriteSchema).
-    pub judged_at: Revision,
+    pub validated_at: Revision,
     /// See [`WriteSchema`](crate::WriteSchema).
     pub expired_by: TimestampMs,
 }
@@ -146,7 +146,7 @@ impl Proposal for ChangeReleases {
                 ReleaseRefusal::RolloutUnderWay { version: *version }
             }
             Outcome::Refused(Refusal::NoRollout) => ReleaseRefusal::NoRollout,
-            Outcome::Refused(Refusal::SchemaChanged { .. } | Refusal::JudgementOutdated) => ReleaseRefusal::Outdated,
+            Outcome::Refused(Refusal::SchemaChanged { .. } | Refusal::ValidationOutdated) => ReleaseRefusal::Outdated,
             Outcome::Refused(Refusal::WouldOrphan { position, example }) => {
                 ReleaseRefusal::WouldOrphan { position: *position, example: example.clone() }
             }

@@ -84,7 +84,7 @@ pub struct RegisterPoint {
     /// The name of the API key that it registered with.
     pub key: String,
     /// The number of points that may be registered with that key.
-    pub most_of_key: u32,
+    pub max_points_of_key: u32,
 }
 
 /// Why a point is not registered, or not fenced.

@@ -144,7 +144,7 @@ async fn a_leader_that_takes_one_at_a_time_gets_one_at_a_time() {
     let many = arrived.recv().await.unwrap();
     assert_eq!(many.rpc, Rpc::ProposeMany);
     let old = tonic::Status::unimplemented("message kind 12");
-    let _ = many.answer.send(Err(CallError::of_status("a:1".into(), &old)));
+    let _ = many.answer.send(Err(CallError::from_status("a:1".into(), &old)));
     for op in [5, 6] {
         let got = arrived.recv().await.unwrap();
         assert_eq!((got.rpc, &got.operations), (Rpc::Propose, &vec![op]));

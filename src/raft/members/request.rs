@@ -137,7 +137,7 @@ mod tests {
             Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
             // Every member answers with this status.
             let says =
-                Answers(move |_, address, _| std::future::ready(Err(CallError::of_status(address, &said))).boxed());
+                Answers(move |_, address, _| std::future::ready(Err(CallError::from_status(address, &said))).boxed());
             let replica = Replica::open(options, Arc::new(says)).await.unwrap();
             let change = MemberChange::RaiseLevel { to: FeatureLevel::LOCALITIES };
             let asked = replica.ask_leader(1, "a:1", change, monotonic() + Duration::from_secs(5)).await;

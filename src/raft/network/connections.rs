@@ -241,7 +241,7 @@ fn classify(address: String, status: &Status) -> CallError {
             CallError::NotSent { address, reason }
         };
     }
-    match CallError::of_status(address, status) {
+    match CallError::from_status(address, status) {
         CallError::Lost { address, reason } => {
             CallError::Lost { address, reason: with_root(reason, causes(status).last()) }
         }
@@ -260,9 +260,9 @@ fn with_root(reason: String, root: Option<&(dyn std::error::Error + 'static)>) -
 impl CallError {
     /// Converts a status that the other node itself answered.
     #[must_use]
-    pub fn of_status(address: String, status: &Status) -> Self {
+    pub fn from_status(address: String, status: &Status) -> Self {
         let reason = status.message().to_owned();
-        if let Some(removal) = NodeRemoval::of_status(status) {
+        if let Some(removal) = NodeRemoval::from_status(status) {
             return Self::Removed { address, removal };
         }
         match status.code() {

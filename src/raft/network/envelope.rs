@@ -135,7 +135,7 @@ impl NodeRemoval {
     }
 
     /// Reads it from `status`, if it is there.
-    pub(super) fn of_status(status: &Status) -> Option<Self> {
+    pub(super) fn from_status(status: &Status) -> Option<Self> {
         let info = status.get_details_error_info().filter(|_| status.code() == Code::PermissionDenied)?;
         if (info.domain.as_str(), info.reason.as_str()) != (DOMAIN, REMOVED) {
             return None;
@@ -216,7 +216,7 @@ mod tests {
     fn a_removal_is_heard_from_a_node_and_from_nothing_else() {
         let removal = NodeRemoval::new(0xab, 3);
         let said = removal.to_status();
-        assert_eq!(NodeRemoval::of_status(&said), Some(removal));
+        assert_eq!(NodeRemoval::from_status(&said), Some(removal));
         let info = said.get_details_error_info().expect("it has details");
         let with = |code, domain: &str, reason: &str| {
             Status::with_error_details(code, "", ErrorDetails::with_error_info(reason, domain, info.metadata.clone()))
@@ -227,7 +227,7 @@ mod tests {
             with(Code::PermissionDenied, DOMAIN, "FORBIDDEN"),
             with(Code::Unavailable, DOMAIN, REMOVED),
         ] {
-            assert_eq!(NodeRemoval::of_status(&other), None, "{other:?}");
+            assert_eq!(NodeRemoval::from_status(&other), None, "{other:?}");
         }
     }
 }

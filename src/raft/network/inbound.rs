@@ -484,7 +484,7 @@ mod tests {
         replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
         let status = replica.peers().envelope(me.node_id, MessageKind::Status, Vec::new());
         let gone = server.status(Request::new(Envelope { from: 2, ..status })).await.unwrap_err();
-        assert_eq!(NodeRemoval::of_status(&gone), Some(NodeRemoval::new(me.lineage, 2)), "{gone}");
+        assert_eq!(NodeRemoval::from_status(&gone), Some(NodeRemoval::new(me.lineage, 2)), "{gone}");
         replica.shutdown().await;
     }
 }

@@ -142,7 +142,7 @@ impl Requests {
             Some(Content::Reply(reply)) => Ok(reply),
             Some(Content::Failure(failure)) => {
                 let status = Status::with_details(Code::from(failure.code), failure.reason, failure.details.into());
-                Err(CallError::of_status(self.address.clone(), &status))
+                Err(CallError::from_status(self.address.clone(), &status))
             }
             Some(Content::Stopping(_)) => return self.stop_after(number),
             None => Err(self.lost("its reply cannot be read")),

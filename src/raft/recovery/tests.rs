@@ -102,7 +102,7 @@ async fn what_is_founded_leads_itself_in_a_later_term() {
     let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
     let membership = survivor(dir.path()).await.unwrap().found(NEW, into.path()).await.unwrap();
-    let announcement = Announcement { levels: SupportedLevels::of_this_program(), ..Announcement::none() };
+    let announcement = Announcement { levels: SupportedLevels::supported_here(), ..Announcement::none() };
     let options = ReplicaOptions { announcement, ..quick_replica(into.path(), membership) };
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
     replica.announce_address(address(7));

@@ -197,7 +197,7 @@ pub struct SourceReport {
     /// The source's counts after the command.
     pub counts: SourceCounts,
     /// The schema by which all rows that wait for a schema were validated.
-    pub judged_by: Option<Revision>,
+    pub validated_by: Option<Revision>,
 }
 
 /// Why a command about a source is refused. Nothing was changed.

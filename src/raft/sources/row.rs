@@ -294,7 +294,7 @@ pub fn find_row(
     number: u64,
     row: &RowName,
 ) -> Result<Option<Row>, StoreError> {
-    key_values.kept_under(store, &SourceKey::Row(number, row).key())?.map(|bytes| Row::decode(&bytes)).transpose()
+    key_values.stored_value(store, &SourceKey::Row(number, row).key())?.map(|bytes| Row::decode(&bytes)).transpose()
 }
 
 /// Visits the rows of the source with this number in order, after `after` if it is given, until `visit` breaks.

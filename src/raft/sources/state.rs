@@ -166,7 +166,7 @@ pub struct SourceState {
     /// The counts of its rows.
     pub counts: SourceCounts,
     /// The schema by which all rows that wait for a schema were validated.
-    pub judged_by: Option<Revision>,
+    pub validated_by: Option<Revision>,
 }
 
 impl SourceState {
@@ -194,7 +194,7 @@ impl SourceState {
             reasons: BTreeSet::from([ReconcileReason::New]),
             confirmed: false,
             counts: SourceCounts::default(),
-            judged_by: None,
+            validated_by: None,
         }
     }
 
@@ -231,7 +231,7 @@ pub fn find_source(
     store: StoreId,
     name: &SourceName,
 ) -> Result<Option<SourceState>, StoreError> {
-    key_values.kept_under(store, &SourceKey::Source(name).key())?.map(|bytes| SourceState::decode(&bytes)).transpose()
+    key_values.stored_value(store, &SourceKey::Source(name).key())?.map(|bytes| SourceState::decode(&bytes)).transpose()
 }
 
 /// Returns the sources of a store, sorted by name.

@@ -178,7 +178,7 @@ async fn a_state_that_outran_the_log_is_taken_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_behind_the_log_does_not_lower_the_feature_level() {
     let options = |dir: &TempDir| {
-        let announcement = Announcement { levels: SupportedLevels::of_this_program(), ..Announcement::none() };
+        let announcement = Announcement { levels: SupportedLevels::supported_here(), ..Announcement::none() };
         ReplicaOptions { announcement, ..quick_replica(dir.path(), NODE) }
     };
     let deadline = || monotonic() + Duration::from_secs(30);

@@ -327,7 +327,7 @@ fn internal(error: LifecycleError) -> Error {
 pub(super) fn own_status(node: &Node) -> ClusterStatus {
     let mut status = match node.membership_state() {
         MembershipState::Member(member) => cluster_status(member.replica.status(), member.state_age()),
-        MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::of_this_program().highest),
+        MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::supported_here().highest),
     };
     status.warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
     status.warnings.extend(DiskSpace::measure_data_folder().and_then(nearly_full));

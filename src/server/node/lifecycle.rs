@@ -133,7 +133,7 @@ impl Node {
 
     /// What this node reports about itself to the others.
     pub(super) fn announcement(&self) -> Announcement {
-        Announcement { levels: SupportedLevels::of_this_program(), locality: self.config.node.locality() }
+        Announcement { levels: SupportedLevels::supported_here(), locality: self.config.node.locality() }
     }
 
     /// The connections to other nodes.

@@ -109,7 +109,7 @@ impl ReadContext {
 
     /// The version that evaluates a check.
     pub(crate) fn version_of_check(&self, resource: &ObjectRef, subject: &ObjectRef) -> SchemaChoice {
-        self.chosen(|rollout| rollout.judges(resource, subject))
+        self.chosen(|rollout| rollout.covers_check(resource, subject))
     }
 
     /// The version that evaluates a list for one object: what a subject may do, or who may do something with a

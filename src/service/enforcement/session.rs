@@ -168,7 +168,7 @@ impl PointSession {
             lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
             successor_of,
             key: bounds.key.as_ref().to_owned(),
-            most_of_key: bounds.most.map_or(max_points, NonZeroU32::get),
+            max_points_of_key: bounds.most.map_or(max_points, NonZeroU32::get),
         };
         let store = self.call.store;
         let has_unawaited = self.backend.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
@@ -205,8 +205,15 @@ impl PointSession {
         at: Revision,
         max_staleness: Option<Duration>,
     ) -> PointEvent {
-        let account = (Arc::clone(&self.account), self.follow.keeps_to_scope);
-        let connection = PointConnection::new(Arc::clone(points), self.call.store, (instance, at), account);
+        let account = Arc::clone(&self.account);
+        let connection = PointConnection::new(
+            Arc::clone(points),
+            self.call.store,
+            instance,
+            at,
+            account,
+            self.follow.keeps_to_scope,
+        );
         self.connected.send_replace(Some(Arc::new(connection)));
         self.want(at);
         PointEvent::Registered { instance, at, lease: LEASE, max_staleness }

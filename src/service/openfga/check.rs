@@ -33,7 +33,7 @@ impl OpenfgaService {
             let QueryOptions { model, consistency, contextual, context } = options;
             let model_context =
                 self.model_context(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
-            let is_in = |rollout: &Rollout| rollout.judges(&key.resource, &key.subject.object);
+            let is_in = |rollout: &Rollout| rollout.covers_check(&key.resource, &key.subject.object);
             let model_context = self.rolled_out(call, model_context, is_in).await?;
             validation::question(model_context.ready.schema(), &key)?;
             let model_context = model_context.with(contextual)?;
@@ -66,7 +66,7 @@ impl OpenfgaService {
             let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
             let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
             for (place, mut asked) in asked.into_iter().enumerate() {
-                let is_in = rollout.is_some_and(|it| it.judges(&asked.key.resource, &asked.key.subject.object));
+                let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
                 let chosen = if is_in { &rolled_out } else { &model_context };
                 let fits = validation::question(chosen.ready.schema(), &asked.key);
                 let is_asked = fits.is_ok();

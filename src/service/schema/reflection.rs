@@ -51,7 +51,7 @@ impl SchemaService {
     ) -> BoxFuture<'a, Result<ReflectionAnswer<Vec<SchemaChange>>, Error>> {
         Box::pin(async move {
             let other = move || match call.language {
-                Language::Spicedb => spicedb::parse_unjudged(&text),
+                Language::Spicedb => spicedb::parse_without_validation(&text),
                 Language::Openfga => openfga::parse(&text),
             };
             self.about_schema(call, consistency, move |schema| diff(schema, &other()?)).await

@@ -182,7 +182,7 @@ async fn writes_during_a_rollout_are_good_under_both() {
         share: RolloutShare::NONE,
         replaces: Some(Revision::new(1)),
         orphan_guards: Vec::new(),
-        judged_at: node.applied(),
+        validated_at: node.applied(),
         expired_by: TimestampMs(0),
     });
     node.others.lock().push_back(ChangeReleases { store: call().store, change }.into());

@@ -146,7 +146,7 @@ impl SourceService {
         if report.counts.unaccepted == 0 {
             return None;
         }
-        self.accept_rows(call, &ingest.source, report.judged_by).await.ok()?
+        self.accept_rows(call, &ingest.source, report.validated_by).await.ok()?
     }
 
     async fn refused(&self, call: Call, ingest: &Ingest, refusal: &SourceRefusal) -> Result<IngestResult, Error> {

@@ -90,7 +90,7 @@ impl SourceService {
         }
         let state = self.find_source(call, Requirement::FullyConsistent, source).await?;
         let tried = self.scan_unapplied(call, &state, |_| true).await?;
-        let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.judged_by) else {
+        let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.validated_by) else {
             return Ok(None);
         };
         let retry = SourceChange::Retry {

@@ -74,7 +74,7 @@ impl TupleService {
     ) -> Result<Option<PrescanResult>, Error> {
         let removal = removal.filter(FilterDeletion::is_wide);
         let none_is_wide = removal.is_none() && !preconditions.iter().any(|condition| is_wide(&condition.filter));
-        if none_is_wide || self.backend.views()?.level() < FeatureLevel::JUDGED_CHANGES {
+        if none_is_wide || self.backend.views()?.level() < FeatureLevel::PRESCANNED_CHANGES {
             return Ok(None);
         }
         let view = self.backend.read_context(call, requirement).await?.view;
@@ -193,7 +193,7 @@ impl Search<'_> {
         let mut rows = self.near_rows;
         let mut collect = |key: TupleKey, has_expired: bool| {
             let (count, max_count) = if has_expired {
-                (&mut expired, DeleteTuples::EXPIRED_ALONG)
+                (&mut expired, DeleteTuples::MAX_EXPIRED_PER_DELETION)
             } else {
                 (&mut living, limit + usize::from(!may_stop))
             };
@@ -202,8 +202,8 @@ impl Search<'_> {
                 bytes += bytes_of(&key);
                 keys.push(key);
             }
-            let is_full =
-                living > *limit || (*may_stop && (living == *limit || expired == DeleteTuples::EXPIRED_ALONG));
+            let is_full = living > *limit
+                || (*may_stop && (living == *limit || expired == DeleteTuples::MAX_EXPIRED_PER_DELETION));
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         let mut end = self.page(filter, &mut place, rows, &mut collect)?;
@@ -298,7 +298,7 @@ mod tests {
     #[tokio::test]
     async fn of_long_names_a_few_are_enough() {
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::JUDGED_CHANGES);
+        node.raise(FeatureLevel::PRESCANNED_CHANGES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let long = "d".repeat(1000);
         let mut names = vec!["document:a#viewer@user:u".to_owned(), "document:b#viewer@user:u".to_owned()];
@@ -316,7 +316,7 @@ mod tests {
     async fn what_would_remove_too_much_holds_up_nobody() {
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::JUDGED_CHANGES);
+        node.raise(FeatureLevel::PRESCANNED_CHANGES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let owned = ["document:a#owner@user:u", "document:b#owner@user:u", "document:c#owner@user:u"];
         services.tuples.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
@@ -350,7 +350,7 @@ mod tests {
         use PreconditionKind::{MustMatch, MustNotMatch};
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::JUDGED_CHANGES);
+        node.raise(FeatureLevel::PRESCANNED_CHANGES);
         let schema = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
         let viewers = ["document:a#viewer@user:u", "document:b#viewer@user:u", "document:c#viewer@user:u"];
         services.tuples.write_tuples(call(), write(Touch, &viewers)).await.expect("valid");

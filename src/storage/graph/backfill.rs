@@ -148,7 +148,7 @@ impl Graphs {
     }
 
     fn too_large(&self, store: StoreId, writer: &GraphWriter) -> BackfillResult {
-        match writer.scope_without_most() {
+        match writer.scope_without_largest() {
             Some(less) => {
                 log_info!(%store, "the graph in memory cannot hold all relations: see cache.graph");
                 BackfillResult::TooLarge(less)

@@ -78,7 +78,7 @@ impl Graphs {
     }
 
     /// The state that `stored` shows of `store`, from the graph in memory as far as that holds the data.
-    pub fn in_front_of(&self, store: StoreId, stored: Arc<dyn ReadView>) -> Arc<dyn ReadView> {
+    pub fn view_over(&self, store: StoreId, stored: Arc<dyn ReadView>) -> Arc<dyn ReadView> {
         match self.view(store, stored.revision()) {
             Some(graph) => Arc::new(GraphedView { graph, stored }),
             None => stored,

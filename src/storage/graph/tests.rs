@@ -40,7 +40,7 @@ impl<S: StateStore> GraphedStore<S> {
     }
 
     fn view(&self, id: StoreId, at: Revision) -> Arc<dyn ReadView> {
-        self.graphs.in_front_of(id, self.state.view(id, at).unwrap())
+        self.graphs.view_over(id, self.state.view(id, at).unwrap())
     }
 
     fn is_held(&self, id: StoreId) -> bool {

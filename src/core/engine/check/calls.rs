@@ -93,7 +93,9 @@ impl Evaluation<'_> {
             Operand::Constant(value) => return Ok(OperandValue::Known(value.clone())),
             Operand::Context(name, of) => {
                 let Some(json) = self.reader.conditions.context().get(name) else { return Ok(OperandValue::Missing) };
-                return Ok(ArgumentValue::of_context(of, json).map_or_else(OperandValue::Invalid, OperandValue::Known));
+                return Ok(
+                    ArgumentValue::from_context(of, json).map_or_else(OperandValue::Invalid, OperandValue::Known)
+                );
             }
             Operand::Attribute(AttributeRef { holder: AttributeHolder::Object, name }, of) => {
                 let object = self.reader.resource(at);
@@ -155,7 +157,7 @@ impl Reader<'_> {
             if !row.qualifiers.expired(now) {
                 let is_value =
                     row.subject_type == of.value.name() && row.subject_relation.is_none() && row.qualifiers.is_empty();
-                match ArgumentValue::of_id(of.value, row.subject_id).filter(|_| is_value && values.len() < limit) {
+                match ArgumentValue::from_id(of.value, row.subject_id).filter(|_| is_value && values.len() < limit) {
                     Some(value) => values.push(value),
                     None => is_usable = false,
                 }
@@ -166,7 +168,7 @@ impl Reader<'_> {
         Ok(match values.len() {
             _ if !is_usable => None,
             0 => not_stored(of),
-            _ if of.is_set => Some(ArgumentValue::of_set(values)),
+            _ if of.is_set => Some(ArgumentValue::from_set(values)),
             _ => values.pop(),
         })
     }
@@ -174,7 +176,7 @@ impl Reader<'_> {
 
 /// The value of an attribute that is not stored.
 fn not_stored(of: AttributeType) -> Option<ArgumentValue> {
-    (of == AttributeType::BOOL).then(|| ArgumentValue::of_bool(false))
+    (of == AttributeType::BOOL).then(|| ArgumentValue::from_bool(false))
 }
 
 fn verdict(call: &CallPlan, result: &CallResult) -> Verdict {

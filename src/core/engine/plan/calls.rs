@@ -53,7 +53,7 @@ impl CallPlan {
         let (caveat, operands, equality) = match call {
             Call::Flag(flag) => {
                 let flag = Operand::Attribute(flag.clone(), AttributeType::BOOL);
-                let equality = [flag.clone(), Operand::Constant(ArgumentValue::of_bool(true))];
+                let equality = [flag.clone(), Operand::Constant(ArgumentValue::from_bool(true))];
                 (None, vec![flag], Some(equality))
             }
             Call::Caveat { name, arguments } => {
@@ -109,7 +109,7 @@ impl Operand {
         match argument {
             Argument::Attribute(read) => Self::Attribute(read.clone(), AttributeType::of_parameter(of).expect(VALID)),
             Argument::Context(name) => Self::Context(name.clone(), of.clone()),
-            Argument::Constant(json) => Self::Constant(ArgumentValue::of_constant(of, json).expect(VALID)),
+            Argument::Constant(json) => Self::Constant(ArgumentValue::from_constant(of, json).expect(VALID)),
         }
     }
 

@@ -94,7 +94,7 @@ fn who_has_no_room_begins_anew_without_the_largest_relation() {
         };
         held.push((fed.writer.size().relationships, [&viewer, &parent, &member].map(|key| view.lookup(key).is_ok())));
         assert!(is_held(&member));
-        scope = fed.writer.scope_without_most();
+        scope = fed.writer.scope_without_largest();
     }
     assert_eq!(held, [(1500, [true, true, true]), (500, [false, true, true]), (60, [false, false, true])]);
 }

@@ -49,7 +49,7 @@ pub fn parse(text: &str) -> Result<Schema, SchemaError> {
 
 /// Reads a schema text without checking that what it refers to exists and what it declares is used. Only for comparing
 /// schemas.
-pub fn parse_unjudged(text: &str) -> Result<Schema, SchemaError> {
+pub fn parse_without_validation(text: &str) -> Result<Schema, SchemaError> {
     compile(text).map(|(compiler, _)| compiler.schema)
 }
 

@@ -36,7 +36,7 @@ impl<'a> ChangeSet<'a> {
         store: StoreId,
         name: &'a SourceName,
     ) -> Result<Option<Self>, StoreError> {
-        let Some(record) = batch.key_values(store, &SourceKey::Source(name).key())? else { return Ok(None) };
+        let Some(record) = batch.value(store, &SourceKey::Source(name).key())? else { return Ok(None) };
         Ok(Some(Self::of(store, name, SourceState::decode(&record)?)))
     }
 
@@ -53,8 +53,8 @@ impl<'a> ChangeSet<'a> {
         others: impl Iterator<Item = &'b Tuple>,
     ) -> Result<Vec<Option<Row>>, StoreError> {
         let keys: Vec<Vec<u8>> = names.map(|row| SourceKey::Row(self.state.number, row).key()).collect();
-        batch.fetch_ledger(self.store, keys.clone())?;
-        let read = |key: &Vec<u8>| batch.key_values(self.store, key)?.map(|record| Row::decode(&record)).transpose();
+        batch.prefetch_values(self.store, keys.clone())?;
+        let read = |key: &Vec<u8>| batch.value(self.store, key)?.map(|record| Row::decode(&record)).transpose();
         let found: Vec<Option<Row>> = keys.iter().map(read).collect::<Result<_, StoreError>>()?;
         let mut given: Vec<&Tuple> = others.collect();
         given.extend(found.iter().flatten().flat_map(|row| row.state.given()));
@@ -129,11 +129,11 @@ impl<'a> ChangeSet<'a> {
         report.rows = self.rows.len() as u64;
         for (name, before, after) in self.rows {
             let record = after.as_ref().map(Row::encode);
-            batch.put_ledger(store, &SourceKey::Row(number, &name).key(), record.as_deref())?;
+            batch.put_value(store, &SourceKey::Row(number, &name).key(), record.as_deref())?;
             let is_unapplied = |row: &Option<Row>| row.as_ref().is_some_and(|row| row.state.is_unapplied());
             if is_unapplied(&before) != is_unapplied(&after) {
                 let mark = is_unapplied(&after).then_some(&[][..]);
-                batch.put_ledger(store, &SourceKey::Unapplied(number, &name).key(), mark)?;
+                batch.put_value(store, &SourceKey::Unapplied(number, &name).key(), mark)?;
             }
             let gone = |row: &Option<Row>| match row {
                 Some(Row { state: RowState::Gone { since }, .. }) => Some(*since),
@@ -142,10 +142,10 @@ impl<'a> ChangeSet<'a> {
             let was = gone(&before);
             let is = gone(&after);
             if let Some(since) = was.filter(|_| was != is) {
-                batch.put_ledger(store, &SourceKey::Deleted(number, since, &name).key(), None)?;
+                batch.put_value(store, &SourceKey::Deleted(number, since, &name).key(), None)?;
             }
             if let Some(since) = is.filter(|_| was != is) {
-                batch.put_ledger(store, &SourceKey::Deleted(number, since, &name).key(), Some(&[]))?;
+                batch.put_value(store, &SourceKey::Deleted(number, since, &name).key(), Some(&[]))?;
             }
         }
         self.updates.extend(self.owners.write(batch, store, &mut self.state, context)?);
@@ -153,10 +153,10 @@ impl<'a> ChangeSet<'a> {
             let metadata_json = format!("{{\"source\":\"{}\"}}", self.name);
             batch.put_change(store, context.at, &context.change(self.updates, metadata_json))?;
         }
-        batch.put_ledger(store, &SourceKey::Source(self.name).key(), Some(&self.state.encode()))?;
+        batch.put_value(store, &SourceKey::Source(self.name).key(), Some(&self.state.encode()))?;
         report.epoch = self.state.session.epoch;
         report.counts = self.state.counts;
-        report.judged_by = self.state.judged_by;
+        report.validated_by = self.state.validated_by;
         Ok(report)
     }
 }

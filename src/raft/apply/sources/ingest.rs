@@ -36,7 +36,7 @@ pub(in crate::apply) fn ingest<B: StateBatch>(
     }
     if Mutant::PositionAlone.is_on() {
         draft.state.position.clone_from(&ingest.to);
-        batch.put_ledger(ingest.store, &SourceKey::Source(&ingest.source).key(), Some(&draft.state.encode()))?;
+        batch.put_value(ingest.store, &SourceKey::Source(&ingest.source).key(), Some(&draft.state.encode()))?;
     }
     if let Some(revision) = ingest.schema_revision
         && let Some(refusal) = preconditions::schema(batch, ingest.store, Some(revision))?
@@ -146,7 +146,7 @@ fn advance(state: &mut SourceState, context: CommandContext<'_>, ingest: &Ingest
     }
     record_heartbeat(state, context);
     if had_none {
-        state.judged_by = ingest.schema_revision;
+        state.validated_by = ingest.schema_revision;
     }
 }
 

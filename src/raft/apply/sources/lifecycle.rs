@@ -53,7 +53,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
             }
             retry(batch, &mut draft, accepted, handed_back)?;
             if *all {
-                draft.state.judged_by = Some(*schema_revision);
+                draft.state.validated_by = Some(*schema_revision);
             }
             None
         }
@@ -254,10 +254,10 @@ fn remove<B: StateBatch>(
     let is_empty = last && counts.rows() + counts.gone == 0;
     let mut report = draft.write(batch, context, SourceReport::default())?;
     for key in others.iter().filter(|key| is_leftover(key, number)) {
-        batch.put_ledger(store, key, None)?;
+        batch.put_value(store, key, None)?;
     }
     if is_empty {
-        batch.put_ledger(store, &SourceKey::Source(source).key(), None)?;
+        batch.put_value(store, &SourceKey::Source(source).key(), None)?;
         ownership::set(batch, table, store, source, std::iter::empty())?;
         report.finished = true;
     }

@@ -53,7 +53,7 @@ impl CountedTuple {
         let current = found.map(|(_, qualifiers)| qualifiers);
         let record = match state.counts.shared {
             0 => None,
-            _ => batch.key_values(store, &SourceKey::Owners(state.number, key).key())?,
+            _ => batch.value(store, &SourceKey::Owners(state.number, key).key())?,
         };
         let given = match &record {
             Some(record) => decode(record)?,
@@ -110,8 +110,10 @@ impl ReferenceCounts {
     ) -> Result<(), StoreError> {
         batch.fetch(&mut tuples.clone().map(|tuple| (store, &tuple.key)))?;
         if state.counts.shared > 0 {
-            batch
-                .fetch_ledger(store, tuples.map(|tuple| SourceKey::Owners(state.number, &tuple.key).key()).collect())?;
+            batch.prefetch_values(
+                store,
+                tuples.map(|tuple| SourceKey::Owners(state.number, &tuple.key).key()).collect(),
+            )?;
         }
         Ok(())
     }
@@ -168,7 +170,7 @@ impl ReferenceCounts {
             let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
             if rows > 1 || touched.was_counted {
                 let record = (rows > 1).then(|| encode(&touched.given));
-                batch.put_ledger(store, &SourceKey::Owners(state.number, &key).key(), record.as_deref())?;
+                batch.put_value(store, &SourceKey::Owners(state.number, &key).key(), record.as_deref())?;
                 state.counts.shared += u64::from(rows > 1 && !touched.was_counted);
                 state.counts.shared -= u64::from(rows <= 1 && touched.was_counted);
             }

@@ -15,7 +15,7 @@ fn register(instance: u64, key: &str) -> RegisterPoint {
         lease_ms: 3000,
         successor_of: None,
         key: key.into(),
-        most_of_key: 3,
+        max_points_of_key: 3,
     }
 }
 

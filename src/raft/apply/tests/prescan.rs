@@ -87,10 +87,10 @@ proptest! {
         let one = Arc::new(store.fork());
 let other = Arc::new(store.fork());
         let expected = go_on(&one, vec![plain(change.clone())]).remove(0);
-        let outcome = go_on(&other, vec![CommandBody::JudgedChange(PrescannedChange { change, found })]).remove(0);
+        let outcome = go_on(&other, vec![CommandBody::Prescanned(PrescannedChange { change, found })]).remove(0);
         let expected_state = dump(&*one);
 let state = dump(&*other);
-        if outcome == Outcome::Refused(Refusal::JudgementOutdated) {
+        if outcome == Outcome::Refused(Refusal::ValidationOutdated) {
             prop_assert!(!matches.all || looked_at < store.oldest(), "all was known");
             prop_assert_eq!(state.tuples, dump(&*store).tuples);
         } else if kind == 2 && !matches.all && outcome != expected {
@@ -125,12 +125,12 @@ fn apply_reads_a_limited_part_of_what_was_written_since_a_look() {
         let found =
             PrescanResult { at, conditions: vec![Some(FilterMatches { keys: Vec::new(), all: true })], removed: None };
         let change = change(newest, 0, false, &owners, 1);
-        go_on(&store, vec![CommandBody::JudgedChange(PrescannedChange { change, found })])
+        go_on(&store, vec![CommandBody::Prescanned(PrescannedChange { change, found })])
     };
     let schema_by_look =
         |at: Revision| go_on(&store, vec![schema_validated_at(at.index(), 0, Some(newest), vec![owners.clone()])]);
     let done = [Outcome::Done];
-    let outdated = [Outcome::Refused(Refusal::JudgementOutdated)];
+    let outdated = [Outcome::Refused(Refusal::ValidationOutdated)];
 
     let begun = store.applied();
     let viewers = |document| (0..EACH).map(move |user| (UpdateKind::Touch, key(document, user))).collect();

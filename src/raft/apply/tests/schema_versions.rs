@@ -46,7 +46,7 @@ pub(super) fn start(index: u64, number: u8, replaces: u64, orphan_guards: Vec<Tu
         share: RolloutShare::NONE,
         replaces: Some(Revision::new(replaces)),
         orphan_guards,
-        judged_at: Revision::ZERO,
+        validated_at: Revision::ZERO,
         expired_by: TimestampMs(0),
     }))
 }

@@ -294,7 +294,7 @@ fn what_waits_gives_nothing_and_is_applied_with_the_same_version() {
     };
     let changed = Outcome::Refused(Refusal::SchemaChanged { current: Some(Revision::new(1)) });
     assert_eq!(log.apply(retry(9, &["a"], &[])), changed);
-    assert_eq!(log.take(retry(1, &["a", "b"], &["c"])).judged_by, Some(Revision::new(1)));
+    assert_eq!(log.take(retry(1, &["a", "b"], &["c"])).validated_by, Some(Revision::new(1)));
     assert_eq!((log.tuples(), counts(&log)), (vec![key(2, 2)], [1, 0, 1, 0, 1]));
     log.take(ingest(1, 1, b"2", b"3", vec![gives("b", 2, &[key(3, 3)]), gives("c", 2, &[]), gives("a", 2, &[])]));
     assert_eq!((log.tuples(), counts(&log)), (vec![key(2, 2), key(3, 3)], [3, 0, 0, 0, 0]), "a was applied before");

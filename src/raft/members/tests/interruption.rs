@@ -59,7 +59,7 @@ impl Transport for Arc<Net> {
             if muffled.is_some() {
                 return Err(CallError::Lost { address, reason: "the answer was lost".to_owned() });
             }
-            reply.map(tonic::Response::into_inner).map_err(|status| CallError::of_status(address, &status))
+            reply.map(tonic::Response::into_inner).map_err(|status| CallError::from_status(address, &status))
         }
         .boxed()
     }

@@ -12,7 +12,7 @@ use super::*;
 
 #[test]
 fn a_refusal_says_of_which_kind_it_is() {
-    let said = |code| CallError::of_status("a:1".to_owned(), &Status::new(code, "why"));
+    let said = |code| CallError::from_status("a:1".to_owned(), &Status::new(code, "why"));
     let address = "a:1".to_owned();
     let reason = "why".to_owned();
     let refused = CallError::Refused { address: address.clone(), reason: reason.clone() };
@@ -34,7 +34,7 @@ fn a_refusal_says_of_which_kind_it_is() {
 
 #[test]
 fn what_stands_between_two_nodes_removes_none() {
-    let said = |status: &Status| CallError::of_status("a:1".to_owned(), status);
+    let said = |status: &Status| CallError::from_status("a:1".to_owned(), status);
     let removal = NodeRemoval::new(0xfeed, 3);
     assert_eq!(said(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
     let who = [("lineage", "feed"), ("node_id", "3")].map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -55,7 +55,7 @@ impl ClusterAdmin for StoreAdmin {
     }
 
     fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
-        let level = SupportedLevels::of_this_program().highest;
+        let level = SupportedLevels::supported_here().highest;
         let none = ClusterStatus::waiting(Work::default(), level);
         let Some(store) = &self.store else { return std::future::ready(Ok(none)).boxed() };
         let applied = store.applied();

@@ -47,7 +47,7 @@ pub struct RocksBatch<'a> {
     /// The remembered requests among them, in order.
     request_order: BTreeSet<(Revision, StoreId, IdempotencyKey)>,
     /// Key-value values read and written so far, by key; `None` if the key has no value.
-    ledger: HashMap<Vec<u8>, Option<Vec<u8>>>,
+    key_values: HashMap<Vec<u8>, Option<Vec<u8>>>,
     /// Whether tuples are indexed by expiration time.
     expirations: bool,
     /// The last revision whose time is unknown, if this batch begins to keep the times of writes.
@@ -80,7 +80,7 @@ impl<'a> RocksBatch<'a> {
             releases,
             requests,
             request_order,
-            ledger: HashMap::new(),
+            key_values: HashMap::new(),
             expirations,
             write_times: None,
             deletes_stores: false,
@@ -180,30 +180,30 @@ impl StateBatch for RocksBatch<'_> {
         Ok(found)
     }
 
-    fn ledger(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let place = key_values::place(store, key);
-        if let Some(known) = self.ledger.get(&place) {
+        if let Some(known) = self.key_values.get(&place) {
             return Ok(known.clone());
         }
         let found = key_values::get(&self.generation, &place)?;
-        self.ledger.insert(place, found.clone());
+        self.key_values.insert(place, found.clone());
         Ok(found)
     }
 
-    fn fetch_ledger(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
+    fn prefetch_values(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
         let places = keys.iter().map(|key| key_values::place(store, key));
-        let mut places: Vec<Vec<u8>> = places.filter(|place| !self.ledger.contains_key(place)).collect();
+        let mut places: Vec<Vec<u8>> = places.filter(|place| !self.key_values.contains_key(place)).collect();
         places.sort_unstable();
         places.dedup();
         let found = key_values::get_all(&self.generation, &places)?;
-        self.ledger.extend(places.into_iter().zip(found));
+        self.key_values.extend(places.into_iter().zip(found));
         Ok(())
     }
 
-    fn put_ledger(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
+    fn put_value(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
         let place = key_values::place(store, key);
         key_values::put(&self.generation, &mut self.batch, &place, value);
-        self.ledger.insert(place, value.map(<[u8]>::to_vec));
+        self.key_values.insert(place, value.map(<[u8]>::to_vec));
         Ok(())
     }
 
