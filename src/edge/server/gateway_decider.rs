@@ -289,7 +289,7 @@ fn unanswered(refused: ForwardError) -> DecisionError {
 
 /// The cause to report for a node's refusal. If a node refuses this edge's own key or store, the client need not know.
 fn cause(code: Code, reason: &str) -> Cause {
-    match Cause::call_line(code, reason) {
+    match Cause::from_status(code, reason) {
         Cause::NoStore | Cause::Unauthenticated | Cause::Forbidden => Cause::Unavailable,
         cause @ (Cause::Unknown | Cause::Unfit | Cause::Malformed | Cause::Busy | Cause::Unavailable) => cause,
     }
