@@ -106,7 +106,7 @@ impl Tls {
     #[must_use]
     pub fn expiry(&self) -> CertificateExpiry {
         let current = self.certificate.current();
-        let authority = current.authorities.as_deref().and_then(first_end);
+        let authority = current.authorities.as_deref().and_then(first_expiry);
         CertificateExpiry { own: first_expiry(&current.chain), authority }
     }
 
