@@ -58,7 +58,7 @@ fn explain(row: &Row) -> String {
     const WAITS: &str = "the database can be read only once all open transactions have ended, and waits for";
     let text = |at: usize| row.get(at).and_then(Option::as_deref).filter(|text| !text.is_empty());
     if let Some(name) = text(5) {
-        let name = super::statement::literal(name);
+        let name = super::quoting::literal(name);
         return format!(
             "{WAITS} the prepared transaction {name}: run COMMIT PREPARED {name} or ROLLBACK PREPARED {name}"
         );

@@ -26,7 +26,7 @@ pub(super) fn document(base: &str, endpoint: &str, id: Option<&str>) -> Option<S
     let mut all = all.into_iter().map(complete);
     match id {
         None => Some(ScimResponse::list(all.collect(), 1, total)),
-        Some(id) => all.find(|document| document["id"] == id).map(ScimResponse::of),
+        Some(id) => all.find(|document| document["id"] == id).map(ScimResponse::ok),
     }
 }
 

@@ -12,7 +12,7 @@ use quorate_core::store::{StoreError, TupleReader as _};
 use quorate_edge::PartialReplicaState;
 use tokio::sync::mpsc;
 
-use super::rows::{Grant, GrantKind, Membership, RowBatch, SUSPENDED};
+use super::rows::{GrantKind, Membership, RowBatch, SUSPENDED};
 use super::sets::Sets;
 use super::subject_evaluation::SubjectEvaluator;
 use super::table_plan::{Node, TableKind, TablePlan, TablePlans};
