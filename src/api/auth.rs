@@ -12,9 +12,10 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::audit::{Recorder, caller, with_token};
-use crate::history_metadata::needed_scope;
+use crate::call_info::CallInfo;
+use crate::headers::needed_scope;
 use crate::key_binding;
-use crate::methods::{CallInfo, CallKind, Method};
+use crate::methods::{CallKind, Method};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::{Quotas, RequestPermit};
 use crate::request_body::{RequestBody, aborted_if_broken};
@@ -31,6 +32,13 @@ pub(crate) struct RequireKey {
     recorder: Recorder,
 }
 
+/// An admitted request.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    pub(crate) called: CallInfo,
+    pub(crate) permit: RequestPermit,
+}
+
 impl RequireKey {
     pub(crate) fn new(keyring: Arc<Keyring>, quotas: Quotas, recorder: Recorder) -> Self {
         Self { keyring, quotas: Arc::new(quotas), recorder }
@@ -43,7 +51,7 @@ impl RequireKey {
         headers: &HeaderMap,
         extensions: &Extensions,
         method: Option<&'static Method>,
-    ) -> Result<(CallInfo, RequestPermit), Status> {
+    ) -> Result<Admission, Status> {
         let holder = self.admit(extensions, headers, method)?;
         if let Some(handle) = extensions.get::<ConnectionHandle>() {
             handle.prove();
@@ -53,10 +61,8 @@ impl RequireKey {
         })?;
         let rates = self.quotas.stores();
         let KeyHolder { name, token, usage: _, stores, sources, points, binding } = holder;
-        Ok((
-            CallInfo { method, key: Some(name), token, bound: stores, sources, points: Some(points), rates, binding },
-            admitted,
-        ))
+        let called = CallInfo { method, key: Some(name), token, bound: stores, sources, points, rates, binding };
+        Ok(Admission { called, permit: admitted })
     }
 
     /// Waits for the keys of the issuer, if a request has a token that is signed by a new one.
@@ -142,20 +148,20 @@ impl RequireKey {
 }
 
 impl Middleware<Body> for RequireKey {
-    fn take<E, F>(&self, mut request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
+    fn handle<E, F>(&self, mut request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
     where
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let method = CallInfo::method(&mut request);
+        let method = Method::from_request(&mut request);
         let write = WriteCall::of(method, request.headers());
         let is_stream = method.is_some_and(|method| [CallKind::Import, CallKind::Follow].contains(&method.kind));
         let admitted = match request.extensions_mut().remove::<RequestPermit>() {
             // The gateway has checked the key itself before it read the body, and limits its bodies itself.
             Some(admitted) => admitted,
             None => match self.begin(request.headers(), request.extensions(), method) {
-                Ok((called, admitted)) => {
-                    called.put_into(request.extensions_mut());
+                Ok(Admission { called, permit: admitted }) => {
+                    request.extensions_mut().insert(called);
                     request = request.map(aborted_if_broken).map(|body| {
                         if is_stream { Body::new(body) } else { Body::new(RequestBody::new(body, admitted.clone())) }
                     });
@@ -164,6 +170,10 @@ impl Middleware<Body> for RequireKey {
                 Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
             },
         };
+        // Even if a service has the call: nothing says who may make it.
+        if method.is_none() {
+            return Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())));
+        }
         let token = request.extensions().get::<CallInfo>().and_then(|called| called.token.as_deref());
         let end_s = token.map(|token| token.ends_at_s);
         if let Some(end_s) = end_s.filter(|_| is_stream) {
@@ -253,7 +263,7 @@ mod tests {
         let ask = async || {
             let message = || Body::new(Full::new(Bytes::from_static(b"message")));
             let answer = |_| async move { Ok::<_, Infallible>(Response::new(message())) };
-            key.take(request(Some("Bearer key")), answer).await.unwrap_or_else(|never| match never {})
+            key.handle(request(Some("Bearer key")), answer).await.unwrap_or_else(|never| match never {})
         };
         let code = |response: &Response<Body>| Status::from_header_map(response.headers()).map(|status| status.code());
         let first = ask().await;
@@ -261,6 +271,18 @@ mod tests {
         assert_eq!(code(&ask().await), Some(Code::ResourceExhausted));
         drop(first);
         assert_eq!(code(&ask().await), None);
+    }
+
+    #[tokio::test]
+    async fn a_call_without_a_row_does_not_reach_its_service() {
+        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
+        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+        let mut request = request(Some("Bearer key"));
+        *request.uri_mut() = "/authzed.api.v1.PermissionsService/Later".parse().expect("a path");
+        let service = |_| async { Ok::<_, Infallible>(Response::new(Body::empty())) };
+        let answer = key.handle(request, service).await.unwrap_or_else(|never| match never {});
+        assert_eq!(Status::from_header_map(answer.headers()).map(|status| status.code()), Some(Code::Unimplemented));
+        assert!(!answer.headers().contains_key("grpc-message"), "the outer middleware words it");
     }
 
     #[test]
@@ -318,7 +340,7 @@ mod tests {
                 request.into_body().collect().await.expect_err("it never comes");
                 Ok::<_, Infallible>(Response::new(Body::empty()))
             };
-            let answered = tokio::time::timeout(std::time::Duration::from_secs(3600), key.take(request, read)).await;
+            let answered = tokio::time::timeout(std::time::Duration::from_secs(3600), key.handle(request, read)).await;
             assert_eq!(answered.is_ok(), ends, "{method}");
         }
     }

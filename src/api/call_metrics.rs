@@ -9,7 +9,7 @@ use quorate_runtime::telemetry::{CallLabels, LatencyLabels, METRICS, count_laten
 use tonic::Code;
 use tonic::body::Body;
 
-use crate::methods::CallInfo;
+use crate::methods::Method;
 use crate::response::code_name;
 
 /// The method name for health, reflection, and unknown calls.
@@ -26,7 +26,7 @@ impl CallTimer {
     /// Begins to measure the call of `request`.
     pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
         let begin = Instant::now();
-        let method = CallInfo::method(request).map_or(OTHER, |method| method.name);
+        let method = Method::from_request(request).map_or(OTHER, |method| method.name);
         Self { begin, open: CallCounter { method, code: "CANCELLED" } }
     }
 

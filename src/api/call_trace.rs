@@ -9,7 +9,7 @@ use tonic::Code;
 use tonic::body::Body;
 use tracing::{Instrument as _, Span, field};
 
-use crate::methods::CallInfo;
+use crate::methods::Method;
 use crate::response::{code_name, follow};
 
 /// Records the call that gets `answer` in its span. Runs inside of the step that counts calls, and so can read the notes
@@ -37,7 +37,7 @@ where
 
 /// The span of a call; disabled if nobody traces, and for unknown calls.
 pub(crate) fn span_of<In>(request: &mut Request<In>) -> Span {
-    let Some(method) = CallInfo::method(request).filter(|_| may_trace()) else { return Span::none() };
+    let Some(method) = Method::from_request(request).filter(|_| may_trace()) else { return Span::none() };
     let span = tracing::trace_span!(
         target: TRACE,
         "request",

@@ -45,7 +45,7 @@ pub fn proving_nodes() -> MiddlewareLayer<ConnectionAuth> {
 }
 
 impl<In> Middleware<In> for ConnectionAuth {
-    fn take<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
+    fn handle<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
     where
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
@@ -119,7 +119,7 @@ mod tests {
         request.extensions_mut().insert(over.handle().clone());
         let value = key.map(|key| format!("Bearer {key}").parse::<http::HeaderValue>().expect("ASCII"));
         request.headers_mut().extend(value.map(|value| (http::header::AUTHORIZATION, value)));
-        let answered = step.take(request, |_| std::future::ready(Ok::<_, Infallible>(answer))).await;
+        let answered = step.handle(request, |_| std::future::ready(Ok::<_, Infallible>(answer))).await;
         answered.unwrap_or_else(|never| match never {})
     }
 

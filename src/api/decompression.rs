@@ -34,7 +34,7 @@ pub(crate) struct Decompression {
 }
 
 impl Middleware<Body> for Decompression {
-    fn take<E, F>(&self, mut request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
+    fn handle<E, F>(&self, mut request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
     where
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
@@ -154,7 +154,7 @@ mod tests {
             Ok::<_, Infallible>(Response::new(Body::empty()))
         };
         Decompression { most: limits::MESSAGE_BYTES }
-            .take(request, service)
+            .handle(request, service)
             .await
             .unwrap_or_else(|never| match never {});
         let (left, read) = receiver.await.expect("it was read");
@@ -195,7 +195,7 @@ mod tests {
             response.headers_mut().insert(ACCEPTED, HeaderValue::from_static("gzip,identity"));
             Ok::<_, Infallible>(response)
         };
-        let answer = Decompression { most: 9 }.take(Request::new(Body::empty()), refuse).await;
+        let answer = Decompression { most: 9 }.handle(Request::new(Body::empty()), refuse).await;
         let response = answer.unwrap_or_else(|never| match never {});
         assert_eq!(response.headers()[ACCEPTED], "s2,gzip,identity");
     }

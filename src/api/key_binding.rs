@@ -1,123 +1,25 @@
-//! Keys that are bound to types and calls: which calls they can make at all.
-//!
-//! Invariant: a key that is bound to types is refused every call that is in neither table here, before its message is
-//! read. So a new call is closed to such keys until it says how it obeys the binding.
+//! Keys that are bound to types and calls: which calls they can make at all, by the table of calls, and how handlers
+//! limit checks, watches and expanded trees to their types.
 
 use quorate_core::model::{Error, KeyBinding, SubjectRef};
 use quorate_runtime::security::Scope;
 use quorate_service::{CheckItem, ExpandedBody, ExpandedTree, Watch};
-use tonic::Request;
+use tonic::{Request, Status};
 
-use crate::history_metadata::takes_past;
-use crate::methods::{CallInfo, Method};
-
-/// Calls by service.
-type Calls = &'static [(&'static str, &'static [&'static str])];
-
-/// Calls that get the [`binding`] of their request, and hold the request and the answer to its types.
-const OBEY_TYPES: Calls = &[
-    (
-        "authzed.api.v1.PermissionsService",
-        &[
-            "CheckPermission",
-            "CheckBulkPermissions",
-            "ExpandPermissionTree",
-            "LookupResources",
-            "LookupSubjects",
-            "ReadRelationships",
-            "ExportBulkRelationships",
-            "WriteRelationships",
-            "DeleteRelationships",
-            "ImportBulkRelationships",
-        ],
-    ),
-    ("authzed.api.v1.WatchService", &["Watch"]),
-    (
-        "authzed.api.v1.ExperimentalService",
-        &["BulkExportRelationships", "BulkCheckPermission", "BulkImportRelationships"],
-    ),
-    (
-        "openfga.v1.OpenFGAService",
-        &[
-            "Read",
-            "Write",
-            "Check",
-            "BatchCheck",
-            "Expand",
-            "ListObjects",
-            "StreamedListObjects",
-            "ListUsers",
-            "ReadChanges",
-        ],
-    ),
-    ("quorate.v1.ConsistencyService", &["ContentChangeCheck"]),
-    ("quorate.v1.HistoryService", &["ReadRelationshipLog"]),
-    ("quorate.v1.SchemaShadowService", &["CheckUnderSchema"]),
-    // The types are those of the subjects.
-    ("quorate.v1.SuspensionService", &["Suspend", "Resume"]),
-    // The first two by the limits of enforcement points, which have the types of the binding.
-    ("quorate.v1.EdgeService", &["Follow", "DigestScope", "SetPointMode"]),
-    (
-        "quorate.v1.ConnectorService",
-        &[
-            "RegisterSource",
-            "RemoveSource",
-            "ListSources",
-            "OpenSource",
-            "ReleaseSource",
-            "Ingest",
-            "BeginReconcile",
-            "Sweep",
-            "ConfirmSweep",
-            "ReadSourceRows",
-            "RetryRows",
-        ],
-    ),
-];
-
-/// Calls that change nothing, and show no relationships and no objects: schemas, and the state of the cluster.
-const WITHOUT_OBJECTS: Calls = &[
-    (
-        "authzed.api.v1.SchemaService",
-        &["ReadSchema", "ReflectSchema", "DiffSchema", "ComputablePermissions", "DependentRelations"],
-    ),
-    (
-        "authzed.api.v1.ExperimentalService",
-        &[
-            "ExperimentalReflectSchema",
-            "ExperimentalComputablePermissions",
-            "ExperimentalDependentRelations",
-            "ExperimentalDiffSchema",
-        ],
-    ),
-    ("openfga.v1.OpenFGAService", &["ReadAuthorizationModel", "ReadAuthorizationModels", "GetStore", "ListStores"]),
-    ("quorate.v1.SchemaPlanService", &["ValidateFiles"]),
-    ("quorate.v1.ConsistencyService", &["GetFloors"]),
-    (
-        "quorate.v1.SchemaVersionService",
-        &["ListSchemaVersions", "ReadSchemaVersion", "DiffSchemaVersions", "GetRollout"],
-    ),
-    ("quorate.v1.EdgeService", &["ListPoints", "WaitEnforced"]),
-    ("quorate.v1.StoreService", &["GetStore", "ListStores"]),
-    ("quorate.v1.ClusterService", &["Status", "Overview"]),
-    ("quorate.v1.ConnectorService", &["WaitForSource"]),
-];
-
-/// Whether a key that is bound to types can make this call.
-pub(crate) fn admits_types(service: &str, name: &str) -> bool {
-    OBEY_TYPES.iter().chain(WITHOUT_OBJECTS).any(|(of, names)| *of == service && names.contains(&name))
-}
+use crate::call_info::CallInfo;
+use crate::methods::Method;
+use crate::to_status;
 
 /// Refuses a call that a key with this binding cannot make, whatever its message is. `None` is a call that is not served.
 pub(crate) fn admit(binding: &KeyBinding, method: Option<&Method>) -> Result<(), Error> {
     let (full_name, name) = method.map_or(("this call", "this call"), |method| (&method.full_name, method.name));
     binding.require_call(full_name)?;
-    if method.is_some_and(|method| method.admits_types) { Ok(()) } else { binding.require_all_types(name) }
+    if method.is_some_and(Method::admits_types) { Ok(()) } else { binding.require_all_types(name) }
 }
 
-/// The binding of a request's key, in the scope of its call.
-pub(crate) fn binding<T>(request: &Request<T>) -> KeyBinding {
-    CallInfo::binding(request.extensions())
+/// The binding of a request's key, in the scope of its call. Refuses a request that was not admitted.
+pub(crate) fn binding<T>(request: &Request<T>) -> Result<KeyBinding, Status> {
+    CallInfo::from_extensions(request.extensions()).map(|called| called.binding.clone()).map_err(to_status)
 }
 
 /// A call that keys can be bound to.
@@ -139,8 +41,8 @@ pub fn served_calls() -> Vec<ServedCall> {
     let describe = |method: &'static Method| ServedCall {
         full_name: &method.full_name,
         scope: Method::needed(Some(method)),
-        admits_types: method.admits_types,
-        takes_past: takes_past(method),
+        admits_types: method.admits_types(),
+        takes_past: method.takes_past(),
     };
     let mut calls: Vec<ServedCall> = Method::all().map(describe).collect();
     calls.sort_unstable_by_key(|call| call.full_name);
@@ -183,13 +85,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_name_served_calls_and_every_other_call_is_refused() {
+    fn a_request_that_was_not_admitted_has_no_rights() {
+        let mut request = http::Request::new(());
+        *request.uri_mut() = "/authzed.api.v1.WatchService/Watch".parse().expect("a path");
+        assert!(Method::from_request(&mut request).is_some());
+        let mut request = Request::from_http(request);
+        assert_eq!(binding(&request).map_err(|status| status.code()), Err(tonic::Code::Internal));
+        request.extensions_mut().insert(CallInfo::unlimited());
+        assert_eq!(binding(&request).ok(), Some(KeyBinding::default()));
+    }
+
+    #[test]
+    fn a_key_for_some_types_is_refused_calls_about_all_types() {
         let method = |service: &str, name: &str| Method::at(&format!("/{service}/{name}"));
-        for (calls, may_change) in [(OBEY_TYPES, true), (WITHOUT_OBJECTS, false)] {
-            for (service, name) in calls.iter().flat_map(|(of, names)| names.iter().map(move |name| (of, name))) {
-                assert!(method(service, name).is_some_and(|it| may_change || !it.changes()), "{service}/{name}");
-            }
-        }
         let binding =
             KeyBinding::new("the key docs", "any", Some(vec![TypeName::new("document").expect("valid")]), None);
         for (service, name) in [

@@ -18,6 +18,7 @@ mod audit;
 mod auth;
 mod authority;
 mod authzed;
+mod call_info;
 mod call_metrics;
 mod call_trace;
 mod connection_auth;
@@ -32,6 +33,7 @@ mod issuer_wait;
 mod key_binding;
 mod methods;
 mod middleware;
+mod middleware_stack;
 mod monitoring;
 mod openfga;
 mod per_key;
@@ -46,5 +48,3 @@ mod store_selector;
 #[cfg(test)]
 mod tests;
 mod write_outcome;
-
-// Errors on the wire, the same as in other servers of these protocols.

@@ -16,7 +16,7 @@ use tonic::service::Routes;
 use tower::Service as _;
 
 use crate::auth::{RequireKey, bearer};
-use crate::methods::CallInfo;
+use crate::methods::Method;
 use crate::quotas::RequestLimits;
 use crate::server::{self, ApiServices, Listeners, ServeError, Shortcut};
 use crate::store_selector::{LanguageLookup, StoreSelector};
@@ -93,7 +93,7 @@ struct KeyRouter {
 
 impl KeyRouter {
     async fn answer(self, mut request: Request<Body>) -> Response<Body> {
-        let is_ours = CallInfo::method(&mut request).is_some();
+        let is_ours = Method::from_request(&mut request).is_some();
         let own = bearer(request.headers()).filter(|key| !key.is_empty() && is_ours);
         let mut routes = match own.map(|key| self.per_key.services(key)) {
             None => self.open,

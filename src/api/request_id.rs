@@ -7,8 +7,6 @@ use quorate_audit::is_request_id;
 use tonic::body::Body;
 use tracing::{Instrument as _, Span};
 
-use crate::response::unrepeated;
-
 /// The header with the id.
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-request-id");
 
@@ -46,6 +44,13 @@ impl RequestId {
 /// The client's id, if it is harmless, or a fresh one.
 pub(crate) fn choose(headers: &HeaderMap) -> HeaderValue {
     usable(headers.get(HEADER)).unwrap_or_else(fresh)
+}
+
+/// Marks the value of a header that hardly ever repeats, so that HTTP/2 does not remember it for later answers. To search
+/// and replace such values costs more than it saves, and they would push out those that do repeat.
+pub(crate) fn unrepeated(mut value: HeaderValue) -> HeaderValue {
+    value.set_sensitive(true);
+    value
 }
 
 fn usable(value: Option<&HeaderValue>) -> Option<HeaderValue> {

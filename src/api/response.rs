@@ -1,6 +1,7 @@
 //! Headers and trailers of answers. For clients of SpiceDB: the request's id and the count of its work, the version on
 //! request, and an explanation for unknown calls. For diagnosis of a cluster: the node that answered, and its applied
 //! index when the request arrived, which shows whether a read had to wait. For clients of OpenFGA: its error numbers.
+//! Also how middleware reads the status of an outgoing answer, and keeps resources until the answer is sent.
 //!
 //! Requests are not split and sent to other nodes, so each counts as one operation, without any cached ones.
 
@@ -14,7 +15,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use crate::openfga::number_instead_of_code;
-use crate::request_id::HEADER as REQUEST_ID;
+use crate::request_id::{HEADER as REQUEST_ID, unrepeated};
 
 /// The former name of the request's id in the trailers.
 const EARLIER_REQUEST_ID: HeaderName = HeaderName::from_static("io.spicedb.respmeta.requestid");
@@ -129,13 +130,6 @@ pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
 /// The code of the call, if it has ended with these headers or trailers.
 pub(crate) fn code_in(headers: &HeaderMap) -> Option<Code> {
     headers.get(STATUS).map(|status| Code::from_bytes(status.as_bytes()))
-}
-
-/// Marks the value of a header that hardly ever repeats, so that HTTP/2 does not remember it for later answers. To search
-/// and replace such values costs more than it saves, and they would push out those that do repeat.
-pub(crate) fn unrepeated(mut value: HeaderValue) -> HeaderValue {
-    value.set_sensitive(true);
-    value
 }
 
 /// Calls `ended` with the code of the call, which may be in the headers or the trailers. `ended` is dropped with the

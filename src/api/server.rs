@@ -55,8 +55,9 @@ use crate::authzed::{Experimental, Permissions, Schema, Watch};
 use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
 use crate::issuer_wait::IssuerWait;
-use crate::methods::CallInfo;
-use crate::middleware::{AnswerFuture, MiddlewareLayer, ServerMiddleware, ServiceMiddleware, WithMiddleware, boxed};
+use crate::methods::Method;
+use crate::middleware::{AnswerFuture, MiddlewareLayer, WithMiddleware, boxed};
+use crate::middleware_stack::{ServerMiddleware, ServiceMiddleware};
 use crate::openfga::Openfga;
 use crate::quotas::{Quotas, RequestLimits};
 use crate::response::ResponseMeta;
@@ -460,7 +461,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let method = CallInfo::method(&mut request);
+        let method = Method::from_request(&mut request);
         match (&mut self.busiest, method.map(|method| method.service)) {
             (Some(busiest), Some(PermissionsServer::NAME)) => busiest.permissions.call(request),
             (Some(busiest), Some(OpenfgaServer::NAME)) => busiest.openfga.call(request),

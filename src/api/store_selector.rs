@@ -17,8 +17,9 @@ use quorate_service::{Call, Services};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use crate::call_info::{CallInfo, not_admitted};
 use crate::headers::refuse_contextual_tuples;
-use crate::methods::{CallInfo, Method};
+use crate::methods::Method;
 use crate::quotas::StoreRates;
 use crate::to_status;
 
@@ -42,6 +43,7 @@ pub(crate) fn languages(services: &Arc<Services>) -> LanguageLookup {
 /// The data of a request that determines its store.
 #[derive(Debug)]
 pub(crate) struct StoreSelector {
+    is_admitted: bool,
     named: Result<Option<StoreRef>, Error>,
     /// The stores that the request's key is bound to.
     bound: Option<Arc<[StoreRef]>>,
@@ -55,10 +57,11 @@ impl StoreSelector {
         Self::of_called(metadata, extensions.get::<CallInfo>())
     }
 
-    /// Like [`Self::of`], with the known data about the call.
+    /// Like [`Self::of`], with the admitted call. Without one, no store is found.
     pub(crate) fn of_called(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
         Self {
-            named: named(metadata),
+            is_admitted: called.is_some(),
+            named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
             bound: called.and_then(|called| called.bound.clone()),
             rates: called.and_then(|called| called.rates.clone()),
             version: of_question(metadata, called.and_then(|called| called.method)),
@@ -67,7 +70,7 @@ impl StoreSelector {
 
     /// Sets the store, for a protocol whose messages name it.
     pub(crate) fn about(self, store: StoreRef) -> Self {
-        Self { named: Ok(Some(store)), ..self }
+        Self { named: if self.is_admitted { Ok(Some(store)) } else { self.named }, ..self }
     }
 
     /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
@@ -184,7 +187,7 @@ mod tests {
         }
         let bound = bound.map(|stores| stores.iter().map(|store| store.parse().expect("valid")).collect());
         let mut extensions = Extensions::new();
-        extensions.insert(CallInfo { bound, ..CallInfo::default() });
+        extensions.insert(CallInfo { bound, ..CallInfo::unlimited() });
         StoreSelector::of(&metadata, &extensions)
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct WriteCall {
 impl WriteCall {
     /// The write that a request with these headers is; `None` for other calls. Changes of the cluster explain themselves.
     pub(crate) fn of(method: Option<&Method>, headers: &HeaderMap) -> Option<Self> {
-        let is_write = method.is_some_and(|it| it.changes() && it.is_plain() && it.name != "CreateBackup");
+        let is_write = method.is_some_and(Method::is_write);
         is_write.then(|| Self { may_be_repeated: has_idempotency_key(headers) })
     }
 

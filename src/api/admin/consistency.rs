@@ -36,7 +36,7 @@ impl ConsistencyService for Consistency {
         request: Request<wire::ContentChangeCheckRequest>,
     ) -> Result<Response<wire::ContentChangeCheckResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let wire::ContentChangeCheckRequest { resource, permission, subject, context } = request.into_inner();
         let item = to_check_item(call.language, resource, &permission, subject, context.as_ref()).map_err(to_status)?;
         note_what(|| summary::check(&item));

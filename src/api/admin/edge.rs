@@ -27,9 +27,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::consistency::from_floor;
 use crate::authzed::{call, from_update};
+use crate::call_info::CallInfo;
 use crate::headers::awaits;
 use crate::key_binding::binding;
-use crate::methods::CallInfo;
 use crate::to_status;
 
 /// The maximum number of missing points named in one answer.
@@ -56,7 +56,7 @@ impl EdgeService for Edge {
     ) -> Result<Response<Self::FollowStream>, Status> {
         const FIRST: &str = "the first message of an enforcement point must be its scope";
         let call = call(&self.services, &request).await?;
-        let bounds = bounds(request.extensions());
+        let bounds = point_limits(request.extensions())?;
         let keeps_to_scope = keeps_to_scope(request.metadata())?;
         let mut words = request.into_inner();
         let Some(Word::Scope(scope)) = words.message().await?.and_then(|first| first.message) else {
@@ -90,7 +90,7 @@ impl EdgeService for Edge {
     ) -> Result<Response<wire::SetPointModeResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let request = request.into_inner();
         let resource_type = TypeName::of(call.language, &request.resource_type);
         let resource_type = resource_type.map_err(|error| to_status(error.into()))?;
@@ -138,7 +138,7 @@ impl EdgeService for Edge {
         request: Request<wire::DigestScopeRequest>,
     ) -> Result<Response<wire::DigestScopeResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let bounds = bounds(request.extensions());
+        let bounds = point_limits(request.extensions())?;
         let wire::DigestScopeRequest { questions, index } = request.into_inner();
         let questions = to_questions(call.language, questions).map_err(to_status)?;
         let digest = self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds).await;
@@ -150,11 +150,11 @@ impl EdgeService for Edge {
 }
 
 /// The bounds that a request's key sets for its enforcement points.
-fn bounds(extensions: &Extensions) -> PointLimits {
-    let called = extensions.get::<CallInfo>();
-    let of_key = called.and_then(|called| called.points.as_deref()).cloned().unwrap_or_default();
-    let key = called.and_then(|called| called.key.clone()).unwrap_or_default();
-    PointLimits { key, types: of_key.types, most: of_key.max_points }
+fn point_limits(extensions: &Extensions) -> Result<PointLimits, Status> {
+    let called = CallInfo::from_extensions(extensions).map_err(to_status)?;
+    let of_key = called.points.as_ref().clone();
+    let key = called.key.clone().unwrap_or_default();
+    Ok(PointLimits { key, types: of_key.types, most: of_key.max_points })
 }
 
 /// Whether a point declares with its stream that it keeps to its scope.
@@ -326,6 +326,7 @@ mod tests {
                 share: 10_000,
             });
             request.metadata_mut().insert("quorate-store", store.parse().expect("plain text"));
+            request.extensions_mut().insert(CallInfo::unlimited());
             let set = edge.set_point_mode(request).await;
             assert_eq!(set.map(drop).map_err(|status| status.code()), expected, "{resource_type} in {store}");
         }

@@ -13,8 +13,8 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::authzed::{call, to_consistency, to_filter};
+use crate::headers::parse_operation;
 use crate::headers::{awaits, respond};
-use crate::history_metadata::parse_operation;
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -36,7 +36,7 @@ impl HistoryService for History {
         request: Request<wire::ReadRelationshipLogRequest>,
     ) -> Result<Response<wire::ReadRelationshipLogResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let wire::ReadRelationshipLogRequest { consistency, filter, cursor } = request.into_inner();
         let read = ReadLog {
             consistency: to_consistency(consistency).map_err(to_status)?,

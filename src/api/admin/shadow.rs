@@ -85,7 +85,7 @@ impl SchemaShadowService for Shadows {
         request: Request<wire::ListShadowDifferencesRequest>,
     ) -> Result<Response<wire::ListShadowDifferencesResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let differences = self.services.shadows.shadow_differences(call).await.map_err(to_status)?;
         let differences = differences.into_iter().map(|difference| from_difference(0, difference, recipient)).collect();
@@ -97,7 +97,7 @@ impl SchemaShadowService for Shadows {
         request: Request<wire::CheckUnderSchemaRequest>,
     ) -> Result<Response<wire::CheckUnderSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let wire::CheckUnderSchemaRequest { schema, consistency, items } = request.into_inner();
         let other = to_other(schema).map_err(to_status)?;

@@ -15,9 +15,9 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary::TruncatedList;
 use crate::authzed::{call, of_cluster};
+use crate::call_info::CallInfo;
 use crate::headers::awaits;
 use crate::key_binding::binding;
-use crate::methods::CallInfo;
 use crate::to_status;
 
 /// Serves suspensions.
@@ -53,14 +53,15 @@ impl SuspensionService for Suspensions {
             let message = "`until` is after the year 9999; leave it out if the suspension is not to end by itself";
             to_status(Error::new(ErrorCode::InvalidArgument, message))
         })?;
-        let key = called(&request).and_then(|called| called.key.as_deref()).unwrap_or_default().to_owned();
+        let called = CallInfo::from_extensions(request.extensions()).map_err(to_status)?;
+        let key = called.key.as_deref().unwrap_or_default().to_owned();
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_what(|| {
             let reason = asked.reason.chars().take(limits::SUSPENSION_REASON_BYTES).collect();
             let until = until.map(|until| from_timestamp(until).to_string());
             summary(&subjects, asked.all_stores, origin.as_ref(), Some(SuspensionSummary { reason, until }))
         });
-        binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
+        binding(&request)?.require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
         let answer =
             self.services.suspensions.suspend(call, asked.all_stores, subjects, terms).await.map_err(to_status)?;
@@ -76,7 +77,7 @@ impl SuspensionService for Suspensions {
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_what(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));
-        binding(&request).require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
+        binding(&request)?.require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let answer =
             self.services.suspensions.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::Resumed { ended: answer.ended });
@@ -105,20 +106,16 @@ impl SuspensionService for Suspensions {
     }
 }
 
-fn called<T>(request: &Request<T>) -> Option<&CallInfo> {
-    request.extensions().get::<CallInfo>()
-}
-
-/// Whether the key of a request is bound to stores.
+/// Whether the key of a request is bound to stores, or unknown.
 fn is_bound<T>(request: &Request<T>) -> bool {
-    called(request).is_some_and(|called| called.bound.is_some())
+    request.extensions().get::<CallInfo>().is_none_or(|called| called.bound.is_some())
 }
 
 /// The origin that a request names, if its key may act for it. A key that is bound to sources cannot act as an operator.
 fn to_origin<T>(request: &Request<T>, name: &str) -> Result<Option<SourceName>, Error> {
     const BOUND: &str = "the key is bound to sources, so it can only suspend and resume with one of them as the origin";
     let origin = Some(name).filter(|name| !name.is_empty()).map(SourceName::new).transpose()?;
-    let bound = called(request).and_then(|called| called.sources.as_deref());
+    let bound = CallInfo::from_extensions(request.extensions())?.sources.as_deref();
     if bound.is_some_and(|bound| origin.as_ref().is_none_or(|origin| !bound.contains(origin))) {
         return Err(Error::new(ErrorCode::ScopeMissing, BOUND));
     }

@@ -20,8 +20,9 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::history_metadata::is_about_past;
-use crate::methods::{CallInfo, CallKind, Checks, Method};
+use crate::call_info::CallInfo;
+use crate::headers::is_about_past;
+use crate::methods::{CallKind, Checks, Method};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::request_id::HEADER as REQUEST_ID;
 use crate::response::{code_name, has_ended};
@@ -369,7 +370,7 @@ impl Origin {
 // A service whose calls are recorded. It runs inside of the key check, so that the caller is known.
 
 impl<In> Middleware<In> for Recorder {
-    fn take<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
+    fn handle<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
     where
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,

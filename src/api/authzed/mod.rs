@@ -69,6 +69,7 @@ mod tests {
     use quorate_service::testing::TestNode;
 
     use super::*;
+    use crate::call_info::CallInfo;
 
     /// A cluster without a majority cannot find a store, and an import must fail as soon as other calls do.
     #[tokio::test]
@@ -76,11 +77,15 @@ mod tests {
         let (node, services) = TestNode::start();
         let mut metadata = MetadataMap::new();
         metadata.insert("quorate-store", "acme".parse().expect("plain text"));
-        let unknown = long_call(&services, &metadata, &Extensions::new()).await.expect_err("there is no such store");
+        let mut extensions = Extensions::new();
+        let refused = long_call(&services, &MetadataMap::new(), &extensions).await.expect_err("no key was admitted");
+        assert_eq!(refused.code(), tonic::Code::Internal);
+        extensions.insert(CallInfo::unlimited());
+        let unknown = long_call(&services, &metadata, &extensions).await.expect_err("there is no such store");
         assert!(unknown.message().contains("there is no store acme"), "{unknown}");
         let waited = node.waited_until.lock().expect("this node may lack the entry that created it");
         assert!(waited <= Instant::now() + services.request_timeout());
-        let call = long_call(&services, &MetadataMap::new(), &Extensions::new()).await.expect("it is always there");
+        let call = long_call(&services, &MetadataMap::new(), &extensions).await.expect("it is always there");
         assert!(call.deadline > Instant::now() + LONGEST_STREAM / 2);
     }
 }

@@ -26,9 +26,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{call, convert, long_call};
 use crate::audit::summary;
+use crate::call_info::CallInfo;
 use crate::headers::{answer, awaits, contextual_tuples, idempotency_key, refuse_await, refuse_key, respond};
 use crate::key_binding::{binding, redact_tree, require_checks};
-use crate::methods::CallInfo;
 use crate::to_status;
 
 /// The metadata, with any value, that requests the trace of a check, as `with_tracing` does. As in SpiceDB, bulk checks
@@ -58,7 +58,7 @@ impl Permissions {
         refuse_await(metadata)?;
         let call = long_call(&self.services, metadata, extensions).await?;
         let mut seen = summary::TruncatedList::default();
-        let binding = CallInfo::binding(extensions);
+        let binding = CallInfo::from_extensions(extensions).map_err(to_status)?.binding.clone();
         let batches = messages.map(move |message| convert::to_import(call.language, message)).inspect(move |batch| {
             note_what(|| {
                 batch.iter().flatten().for_each(|tuple| seen.add(|| format!("create {}", summary::tuple(tuple))));
@@ -83,7 +83,7 @@ impl PermissionsService for Permissions {
         request: Request<ReadRelationshipsRequest>,
     ) -> Result<Response<Self::ReadRelationshipsStream>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let read = convert::to_read(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
@@ -98,7 +98,7 @@ impl PermissionsService for Permissions {
         request: Request<WriteRelationshipsRequest>,
     ) -> Result<Response<WriteRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let write = convert::to_write(call.language, request.into_inner(), key).map_err(to_status)?;
@@ -115,7 +115,7 @@ impl PermissionsService for Permissions {
         request: Request<DeleteRelationshipsRequest>,
     ) -> Result<Response<DeleteRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let delete = convert::to_delete(call.language, request.into_inner(), key).map_err(to_status)?;
@@ -135,7 +135,7 @@ impl PermissionsService for Permissions {
         request: Request<CheckPermissionRequest>,
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let headers: &HeaderMap = request.metadata().as_ref();
         let asked_by_header = headers.contains_key(&TRACE_HEADER);
@@ -161,7 +161,7 @@ impl PermissionsService for Permissions {
         request: Request<ExpandPermissionTreeRequest>,
     ) -> Result<Response<ExpandPermissionTreeResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (consistency, resource, permission) =
             convert::to_expand(call.language, request.into_inner()).map_err(to_status)?;
@@ -181,7 +181,7 @@ impl PermissionsService for Permissions {
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let lookup =
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
@@ -201,7 +201,7 @@ impl PermissionsService for Permissions {
         request: Request<LookupSubjectsRequest>,
     ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let lookup = convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
@@ -228,7 +228,7 @@ impl PermissionsService for Permissions {
         request: Request<ExportBulkRelationshipsRequest>,
     ) -> Result<Response<Self::ExportBulkRelationshipsStream>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let export = convert::to_export(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::export(export.filter.as_ref()));
         binding.require_named(export.filter.as_ref().and_then(|it| it.resource_type.as_ref())).map_err(to_status)?;
@@ -245,7 +245,7 @@ impl PermissionsService for Permissions {
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let request = request.into_inner();

@@ -46,7 +46,7 @@ impl WatchService for Watch {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let snapshot = wants_snapshot(request.metadata()).map_err(to_status)?;
         let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
         require_watch(&binding, &watch).map_err(to_status)?;

@@ -10,26 +10,25 @@ use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
-use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::telemetry::TRACEPARENT;
 use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Code, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::body::RequestMessage;
-use super::router::GatewayCall;
+use super::codec::DynamicCodec;
+use super::routes::GatewayCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
-use crate::auth::RequireKey;
-use crate::methods::CallInfo;
-use crate::middleware::{GatewayMiddleware, WithMiddleware};
+use crate::auth::{Admission, RequireKey};
+use crate::middleware::WithMiddleware;
+use crate::middleware_stack::GatewayMiddleware;
 use crate::openfga;
-use crate::quotas::{MemoryBudget, MemoryShare, RequestPermit};
+use crate::quotas::{MemoryBudget, MemoryShare};
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 
 /// Headers of a request that are passed to the services under the same name.
@@ -101,7 +100,7 @@ impl Gateway {
         parts: &Parts,
         body: Body,
         fault: &BodyError,
-    ) -> Result<((CallInfo, RequestPermit), RequestMessages), Status> {
+    ) -> Result<(Admission, RequestMessages), Status> {
         self.key.await_issuer(&parts.headers).await;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
         let message = method.descriptor.input();
@@ -119,13 +118,13 @@ impl Gateway {
         &self,
         method: &GatewayCall,
         parts: &Parts,
-        (called, admitted): (CallInfo, RequestPermit),
+        admission: Admission,
         questions: RequestMessages,
     ) -> Result<ResponseMessages, Status> {
         let mut request = tonic::Request::new(questions);
         *request.metadata_mut() = metadata(&parts.headers);
-        request.extensions_mut().insert(admitted);
-        request.extensions_mut().insert(called);
+        request.extensions_mut().insert(admission.permit);
+        request.extensions_mut().insert(admission.called);
         // The services cannot see the client's connection.
         if let Some(peer) = parts.extensions.get::<PeerAddress>() {
             request.extensions_mut().insert(*peer);
@@ -291,51 +290,6 @@ pub(super) fn respond(code: StatusCode, headers: HeaderMap, body: Body) -> Respo
     *response.headers_mut() = headers;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
-}
-
-// Messages between the gateway and the services of this process: dynamic on this side, generated on the other.
-//
-// An interrupted or invalid body is an item too: it ends the call as a broken connection would, so that half a request
-// is never taken for a whole one.
-
-/// Sends any message, and receives messages of one kind.
-#[derive(Debug, Clone)]
-pub(super) struct DynamicCodec {
-    pub(super) answer: MessageDescriptor,
-}
-
-impl Codec for DynamicCodec {
-    type Encode = Result<RequestMessage, Status>;
-    type Decode = DynamicMessage;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        self.clone()
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-impl Encoder for DynamicCodec {
-    type Item = Result<RequestMessage, Status>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Self::Item, bytes: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message?.message.encode(bytes).map_err(|error| Status::internal(error.to_string()))
-    }
-}
-
-impl Decoder for DynamicCodec {
-    type Item = DynamicMessage;
-    type Error = Status;
-
-    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let message = DynamicMessage::decode(self.answer.clone(), bytes);
-        message.map(Some).map_err(|error| Status::internal(error.to_string()))
-    }
 }
 
 #[cfg(test)]

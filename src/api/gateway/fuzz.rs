@@ -3,13 +3,13 @@
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
 
-use super::{json, router};
+use super::{json, routes};
 use crate::quotas::MemoryBudget;
 
 /// A parsed message stays the same after encoding for the wire and as JSON.
 #[test]
 fn a_body_is_a_message_or_refused() {
-    let methods = router::methods();
+    let methods = routes::methods();
     bolero::check!().for_each(|bytes: &[u8]| {
         let Some((choice, text)) = bytes.split_first() else { return };
         let input = methods[usize::from(*choice) % methods.len()].descriptor.input();

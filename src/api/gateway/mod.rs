@@ -4,6 +4,8 @@
 
 mod authzen;
 mod body;
+mod codec;
+mod cors;
 mod dispatch;
 #[cfg(test)]
 mod fuzz;
@@ -12,12 +14,13 @@ mod json_limits;
 mod openapi;
 mod openfga;
 mod router;
+mod routes;
 #[cfg(test)]
 mod tests;
 
+pub(super) use cors::allow;
 pub(super) use dispatch::refuse;
 pub(super) use json::pool as descriptors;
-pub(super) use router::allow;
-#[cfg(test)]
-pub(super) use router::grpc_path;
 pub(super) use router::{calls, router};
+#[cfg(test)]
+pub(super) use routes::grpc_path;

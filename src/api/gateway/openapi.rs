@@ -6,7 +6,7 @@ use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
 use super::json::status_descriptor;
-use super::router::GatewayCall;
+use super::routes::GatewayCall;
 
 /// The document for these calls.
 pub(super) fn describe(methods: &[GatewayCall]) -> Value {
@@ -185,10 +185,10 @@ fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::router;
+    use crate::gateway::routes;
 
     fn document() -> Value {
-        describe(&router::methods())
+        describe(&routes::methods())
     }
 
     /// Every `$ref` below `value`.

@@ -62,7 +62,7 @@ pub(super) async fn check(
     request: Request<CheckRequest>,
 ) -> Result<Response<CheckResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let CheckRequestTupleKey { user, relation, object } = message.tuple_key.unwrap_or_default();
     let question = to_question(&object, &relation, &user)?;
@@ -80,7 +80,7 @@ pub(super) async fn batch_check(
     request: Request<BatchCheckRequest>,
 ) -> Result<Response<BatchCheckResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
     judge_ids(&checks)?;
@@ -164,7 +164,7 @@ pub(super) async fn expand(
     request: Request<ExpandRequest>,
 ) -> Result<Response<ExpandResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let key = message.tuple_key.unwrap_or_default();
     if key.object.is_empty() || key.relation.is_empty() {
@@ -229,7 +229,7 @@ pub(super) async fn list_objects(
     request: Request<ListObjectsRequest>,
 ) -> Result<Response<ListObjectsResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let message = StreamedListObjectsRequest {
         store_id: message.store_id,
@@ -261,7 +261,7 @@ pub(super) async fn stream_objects(
     request: Request<StreamedListObjectsRequest>,
 ) -> Result<Response<BoxStream<'static, Result<StreamedListObjectsResponse, Status>>>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let (found, of) = find_objects(services, call, &binding, consistency, message).await?;
     Ok(judged(found, |found| objects(found, of).map_ok(|object| StreamedListObjectsResponse { object }).boxed()))
@@ -272,7 +272,7 @@ pub(super) async fn list_users(
     request: Request<ListUsersRequest>,
 ) -> Result<Response<ListUsersResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let of = |error: quorate_core::model::NameError| invalid(error.to_string());
     let object = message.object.unwrap_or_default();

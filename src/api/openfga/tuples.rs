@@ -33,7 +33,7 @@ pub(super) async fn write(
 ) -> Result<Response<WriteResponse>, Status> {
     let key = headers::idempotency_key(request.metadata())?;
     let times = write_times(request.metadata())?;
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let deletes = message.deletes.as_ref().is_some_and(|deletes| !deletes.tuple_keys.is_empty());
     let write = Write { key, times, ..to_write(message)? };
@@ -129,7 +129,7 @@ pub(super) async fn read(
     request: Request<ReadRequest>,
 ) -> Result<Response<ReadResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let ReadRequest { store_id: _, tuple_key, page_size, continuation_token, consistency: _ } = message;
     let filter = to_filter(tuple_key)?;
@@ -148,7 +148,7 @@ pub(super) async fn read_changes(
     services: &Arc<Services>,
     request: Request<ReadChangesRequest>,
 ) -> Result<Response<ReadChangesResponse>, Status> {
-    let binding = binding(&request);
+    let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let ReadChangesRequest { store_id: _, r#type, page_size, continuation_token, start_time } = message;
     let object_type = Some(r#type).filter(|name| !name.is_empty()).map(|name| TypeName::kept(&name)).transpose();

@@ -16,8 +16,8 @@ use quorate_wire::quorate::v1::connector_service_server::ConnectorService;
 use tonic::{Request, Response, Status};
 
 use crate::authzed::call;
+use crate::call_info::CallInfo;
 use crate::key_binding::binding;
-use crate::methods::CallInfo;
 use crate::to_status;
 
 /// Serves the calls for sources.
@@ -33,7 +33,7 @@ impl Connectors {
     /// The call of a request and the source that it names, if its key may access that source.
     async fn reach<T: Sync>(&self, request: &Request<T>, name: &str) -> Result<(Call, SourceName), Status> {
         let source = named(request, name)?;
-        let binding = binding(request);
+        let binding = binding(request)?;
         let call = call(&self.services, request).await?;
         if binding.types().is_some() {
             match self.services.sources.list_sources(call, Some(source.clone())).await {
@@ -55,7 +55,7 @@ fn owned_types(source: &ListedSource) -> impl Iterator<Item = &TypeName> {
 /// The source that a request names, unless its key is bound to other sources.
 fn named<T>(request: &Request<T>, name: &str) -> Result<SourceName, Status> {
     let source = SourceName::new(name).map_err(|error| to_status(error.into()))?;
-    let bound = request.extensions().get::<CallInfo>().and_then(|called| called.sources.as_deref());
+    let bound = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.sources.as_deref();
     if bound.is_some_and(|bound| !bound.contains(&source)) {
         let message = format!("the key is not bound to the source {source}");
         return Err(to_status(Error::new(ErrorCode::ScopeMissing, message)));
@@ -70,7 +70,7 @@ impl ConnectorService for Connectors {
         request: Request<wire::RegisterSourceRequest>,
     ) -> Result<Response<wire::RegisterSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let relations = convert::to_relations(call.language, request.into_inner().relations).map_err(to_status)?;
         note_what(|| {
             let relations: Vec<String> = relations.iter().map(ToString::to_string).collect();
@@ -105,7 +105,7 @@ impl ConnectorService for Connectors {
             name => Some(SourceName::new(name).map_err(|error| to_status(error.into()))?),
         };
         let call = call(&self.services, &request).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let is_named = only.is_some();
         let mut sources = self.services.sources.list_sources(call, only).await.map_err(to_status)?;
         if is_named {
@@ -157,7 +157,7 @@ impl ConnectorService for Connectors {
 
     async fn ingest(&self, request: Request<wire::IngestRequest>) -> Result<Response<wire::IngestResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
-        let binding = binding(&request);
+        let binding = binding(&request)?;
         let ingest = convert::to_ingest(call, source, request.into_inner()).map_err(to_status)?;
         note_what(|| {
             RequestSummary::source(ingest.source.as_str(), SourceRequest::Ingest { rows: ingest.changes.len() })

@@ -22,10 +22,9 @@ use tonic_types::StatusExt as _;
 
 use super::model::NamedModel;
 use crate::audit::PeerAddress;
-use crate::auth::RequireKey;
+use crate::auth::{Admission, RequireKey};
 use crate::gateway::dispatch::{Services, metadata};
-use crate::methods::{CallInfo, Method};
-use crate::quotas::RequestPermit;
+use crate::methods::Method;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 
 /// The default and maximum number of results on a page.
@@ -50,7 +49,7 @@ pub(super) struct GrpcBackend {
     model: Option<NamedModel>,
     /// The admission of the request when it arrived. It is valid for the first call only; each further call is admitted
     /// again.
-    admitted: Mutex<Option<(CallInfo, RequestPermit)>>,
+    admitted: Mutex<Option<Admission>>,
 }
 
 impl GrpcBackend {
@@ -71,7 +70,7 @@ impl GrpcBackend {
 
     /// Looks up the schema language of the store, and sets it, with the model that the request names.
     pub(super) async fn in_language(self, languages: &LanguageLookup) -> Result<Self, DecisionError> {
-        let called = self.admitted.lock().as_ref().map(|(called, _)| called.clone());
+        let called = self.admitted.lock().as_ref().map(|admission| admission.called.clone());
         let asked = StoreSelector::of_called(&metadata(&self.headers), called.as_ref());
         let (language, store) = languages(&self.headers, asked).await.map_err(DecisionError::from)?;
         let model = match language {
@@ -109,15 +108,16 @@ impl GrpcBackend {
     /// Makes the request for the call at `path` with this message.
     pub(super) fn request<T>(&self, path: &str, message: T) -> Result<Request<T>, DecisionError> {
         let method = Method::at(path);
-        let is_it =
-            |(called, _): &(CallInfo, _)| called.method.zip(method).is_some_and(|(a, b)| a.full_name == b.full_name);
-        let known = self.admitted.lock().take().filter(is_it);
+        let is_for_this_call = |admission: &Admission| {
+            admission.called.method.zip(method).is_some_and(|(a, b)| a.full_name == b.full_name)
+        };
+        let known = self.admitted.lock().take().filter(is_for_this_call);
         let admitted = known.map_or_else(|| self.key.begin(&self.headers, &self.extensions, method), Ok);
-        let (called, admitted) = admitted.map_err(|status| unanswered(&status))?;
+        let Admission { called, permit } = admitted.map_err(|status| unanswered(&status))?;
         let mut request = Request::new(message);
         *request.metadata_mut() = metadata(&self.headers);
         request.extensions_mut().insert(called);
-        request.extensions_mut().insert(admitted);
+        request.extensions_mut().insert(permit);
         // The services cannot see the client's connection.
         if let Some(peer) = self.extensions.get::<PeerAddress>() {
             request.extensions_mut().insert(*peer);

@@ -19,7 +19,7 @@ use crate::auth::RequireKey;
 use crate::gateway::body::whole;
 use crate::gateway::dispatch::Services;
 use crate::gateway::dispatch::metadata;
-use crate::history_metadata::refuse_past;
+use crate::headers::refuse_past;
 use crate::quotas::MemoryBudget;
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 use crate::store_selector::LanguageLookup;

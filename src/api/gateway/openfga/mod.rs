@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::dispatch::{Gateway, introduce, last};
 use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond};
-use crate::gateway::router::GatewayCall;
+use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
 use crate::request_id::HEADER as REQUEST_ID;
 

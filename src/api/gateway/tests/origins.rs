@@ -4,7 +4,7 @@
 use http::{Method, StatusCode};
 
 use super::{Answer, Site, check};
-use crate::gateway::router::allow;
+use crate::gateway::cors::allow;
 
 const APP: &str = "https://app.example.com";
 const ALLOWED: &str = "access-control-allow-origin";

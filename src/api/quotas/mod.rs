@@ -4,14 +4,20 @@
 //! A request reserves its places before its body is read, and releases them when its answer has been sent. Without a
 //! free place it is refused at once, because waiting in a queue of unknown length helps nobody.
 
+mod memory;
+mod refusals;
+mod store_rates;
+
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashMapExt as _};
+pub(crate) use memory::{MemoryBudget, MemoryShare};
 use parking_lot::Mutex;
-use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, limits};
-use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits, Usage};
-use quorate_runtime::telemetry::{METRICS, RefusalLabels};
+use quorate_core::model::{Error, ErrorCode, limits};
+use quorate_runtime::security::{KeyHolder, RateLimits, Usage};
+use quorate_runtime::telemetry::METRICS;
 use quorate_service::AdmissionControl;
+use refusals::{QuotaOwner, refused, too_many_watches};
+pub(crate) use store_rates::StoreRates;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -149,150 +155,6 @@ impl Default for Quotas {
     }
 }
 
-// The errors for requests that exceed a limit of this node. Each is counted by limit.
-
-/// Whom a limit applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QuotaOwner<'a> {
-    Key(&'a str),
-    /// All tokens of one subject, by the name of their holder.
-    Token(&'a str),
-    Store(&'a str),
-    Node,
-}
-
-/// The error for a request that exceeds a limit of `whose`.
-pub(crate) fn refused(exceeded: LimitExceeded, whose: QuotaOwner<'_>) -> Error {
-    let (who, of, [rate, concurrency]) = match whose {
-        QuotaOwner::Key(name) => (format!("the key {name}"), "key", ["key_rate", "key_concurrency"]),
-        QuotaOwner::Token(name) => (format!("the {name}"), "token", ["token_rate", "token_concurrency"]),
-        QuotaOwner::Store(name) => {
-            (format!("all clients of the store {name} together"), "store", ["store_rate", "store_concurrency"])
-        }
-        QuotaOwner::Node => ("all clients of this node together".to_owned(), "node", ["node_rate", "node_concurrency"]),
-    };
-    match exceeded {
-        LimitExceeded::Rate(wait) => {
-            count(rate);
-            let message = format!("{who} exceeded the limit of requests per second; try again in {wait:.1?}");
-            Error::new(ErrorCode::RateLimited, message).with("limit_of", of).retry_after(wait)
-        }
-        LimitExceeded::Concurrency => {
-            count(concurrency);
-            let message = format!("{who} exceeded the limit of requests at the same time; wait for answers first");
-            Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", of)
-        }
-    }
-}
-
-/// The error for a watch that would exceed the limit of `most` open ones.
-pub(crate) fn too_many_watches(most: usize) -> Error {
-    count("watches");
-    let message = format!("this node has reached its limit of {most} open watches; use another node");
-    Error::new(ErrorCode::ResourceExhausted, message).with("limit", "watches")
-}
-
-fn count(limit: &'static str) {
-    METRICS.requests_refused.get_or_create(&RefusalLabels { limit }).inc();
-}
-
-// The memory limit for the bodies of all requests together.
-//
-// Nothing waits for memory: two half-read bodies could wait for each other forever.
-
-/// The number of bytes in one unit of memory.
-const MEMORY_UNIT_BYTES: usize = 4 << 10;
-
-/// The available memory.
-#[derive(Debug, Clone)]
-pub(crate) struct MemoryBudget {
-    pieces: Arc<Semaphore>,
-}
-
-impl MemoryBudget {
-    /// Creates a budget of this many bytes.
-    pub(crate) fn new(bytes: usize) -> Self {
-        Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
-    }
-
-    /// Creates an empty share.
-    pub(crate) fn share(&self) -> MemoryShare {
-        MemoryShare { memory: self.clone(), taken: None, left: 0 }
-    }
-}
-
-impl Default for MemoryBudget {
-    fn default() -> Self {
-        Self::new(limits::GATEWAY_BODIES_BYTES)
-    }
-}
-
-/// The memory of one body, released on drop.
-#[derive(Debug)]
-pub(crate) struct MemoryShare {
-    memory: MemoryBudget,
-    taken: Option<OwnedSemaphorePermit>,
-    /// The unused bytes of the last unit.
-    left: usize,
-}
-
-impl MemoryShare {
-    /// Takes this many more bytes.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
-        if let Some(left) = self.left.checked_sub(bytes) {
-            self.left = left;
-            return Ok(());
-        }
-        const FULL: &str = "the requests that the node is reading need more memory than it has for them; send a smaller \
-                            request, or try again later";
-        let pieces = (bytes - self.left).div_ceil(MEMORY_UNIT_BYTES);
-        let more = u32::try_from(pieces).ok().and_then(|pieces| {
-            let semaphore = Arc::clone(&self.memory.pieces);
-            semaphore.try_acquire_many_owned(pieces).ok()
-        });
-        let more = more.ok_or_else(|| {
-            METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "memory" }).inc();
-            Status::resource_exhausted(FULL)
-        })?;
-        self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
-        match &mut self.taken {
-            Some(taken) => taken.merge(more),
-            None => self.taken = Some(more),
-        }
-        Ok(())
-    }
-}
-
-// The limit of requests per second for each named store on this node, for all keys together, so that no tenant uses
-// the share of others.
-
-/// The maximum number of stores counted at the same time. With more, all counts are reset.
-const MAX_COUNTED_STORES: usize = 10_000;
-
-/// The current request rate of each store.
-#[derive(Debug)]
-pub(crate) struct StoreRates {
-    each: RateLimits,
-    used: Mutex<HashMap<StoreId, Usage>>,
-}
-
-impl StoreRates {
-    /// Creates the counters; `None` if there is no limit.
-    pub(crate) fn new(each: RateLimits) -> Option<Arc<Self>> {
-        each.rate.is_some().then(|| Arc::new(Self { each, used: Mutex::new(HashMap::new()) }))
-    }
-
-    /// Counts one more request in `store`.
-    pub(crate) fn count(&self, store: &StoreRecord) -> Result<(), Error> {
-        let mut used = self.used.lock();
-        if used.len() >= MAX_COUNTED_STORES && !used.contains_key(&store.id) {
-            used.clear();
-        }
-        let usage = used.entry(store.id).or_insert_with(|| Usage::new(self.each));
-        usage.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Store(store.name.as_str())))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU32;
@@ -391,40 +253,5 @@ mod tests {
         }
         drop(first);
         begin(&quotas, &bounded, CHECK).expect("the second that is counted");
-    }
-
-    #[test]
-    fn shares_never_take_more_than_there_is_and_give_it_back() {
-        let memory = MemoryBudget::new(3 * MEMORY_UNIT_BYTES);
-        let mut one = memory.share();
-        (0..MEMORY_UNIT_BYTES).for_each(|_| one.take(1).expect("one piece"));
-        let mut other = memory.share();
-        other.take(2 * MEMORY_UNIT_BYTES).expect("the rest");
-        assert_eq!(one.take(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
-        drop(other);
-        one.take(2 * MEMORY_UNIT_BYTES).expect("given back");
-        assert_eq!(one.take(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
-        drop(one);
-        assert_eq!(memory.pieces.available_permits(), 3);
-    }
-
-    fn store(number: u32) -> StoreRecord {
-        StoreRecord { id: StoreId::new(number), ..StoreRecord::of_default() }
-    }
-
-    #[test]
-    fn each_store_has_the_same_for_itself() {
-        assert!(StoreRates::new(RateLimits::default()).is_none(), "nothing is bounded");
-        let each = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
-        let rates = StoreRates::new(each).expect("bounded");
-        let spend = |number| (0..1000).find_map(|_| rates.count(&store(number)).err()).expect("two a second");
-        let error = spend(2);
-        assert_eq!((error.code, &error.details), (ErrorCode::RateLimited, &vec![("limit_of", "store".to_owned())]));
-        assert!(error.retry_after.is_some_and(|wait| !wait.is_zero()));
-        assert_eq!(rates.count(&store(3)), Ok(()));
-        for number in 0..2 * u32::try_from(MAX_COUNTED_STORES).expect("few") {
-            rates.count(&store(10 + number)).expect("the first of each");
-        }
-        assert!(rates.used.lock().len() <= MAX_COUNTED_STORES);
     }
 }

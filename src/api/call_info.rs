@@ -1,0 +1,61 @@
+//! What is known about a call once its key was admitted: who makes it, and what the key is limited to.
+//!
+//! Invariant: only admission attaches this to a request, and it has no default. A handler that gets a request without it
+//! refuses the call.
+
+use std::sync::Arc;
+
+use http::Extensions;
+use quorate_core::model::{Error, ErrorCode, KeyBinding, SourceName, StoreRef};
+use quorate_runtime::security::{PointQuota, TokenIdentity};
+
+use crate::methods::Method;
+use crate::quotas::StoreRates;
+
+/// An admitted call.
+#[derive(Debug, Clone)]
+pub(crate) struct CallInfo {
+    /// The called method; `None` if it is not served.
+    pub(crate) method: Option<&'static Method>,
+    /// The name of the request's key.
+    pub(crate) key: Option<Arc<str>>,
+    /// Who holds the token, if the key is one.
+    pub(crate) token: Option<Arc<TokenIdentity>>,
+    /// The stores that this key may access; `None` for all of them.
+    pub(crate) bound: Option<Arc<[StoreRef]>>,
+    /// The sources that this key may access with calls for connectors; `None` for all of them.
+    pub(crate) sources: Option<Arc<[SourceName]>>,
+    /// The limits on enforcement points with this key.
+    pub(crate) points: Arc<PointQuota>,
+    /// The request rates of stores, if they are limited.
+    pub(crate) rates: Option<Arc<StoreRates>>,
+    /// The types and calls that this key is limited to.
+    pub(crate) binding: KeyBinding,
+}
+
+impl CallInfo {
+    /// The call of the request that has these extensions.
+    pub(crate) fn from_extensions(extensions: &Extensions) -> Result<&Self, Error> {
+        extensions.get().ok_or_else(not_admitted)
+    }
+
+    /// A call with a key that has no limits.
+    #[cfg(test)]
+    pub(crate) fn unlimited() -> Self {
+        Self {
+            method: None,
+            key: None,
+            token: None,
+            bound: None,
+            sources: None,
+            points: Arc::default(),
+            rates: None,
+            binding: KeyBinding::default(),
+        }
+    }
+}
+
+/// The error for a request that has reached a handler without admission.
+pub(crate) fn not_admitted() -> Error {
+    Error::new(ErrorCode::Internal, "the limits of the request's key are unknown, so the call is refused")
+}

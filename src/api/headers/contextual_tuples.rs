@@ -1,0 +1,80 @@
+//! Contextual relationships of a question, in metadata. `authzed.api.v1` has no field for them.
+
+use http::{HeaderMap, HeaderName};
+use prost::Message as _;
+use quorate_convert::to_tuple;
+use quorate_core::model::{Error, ErrorCode, Language, Tuple};
+use quorate_wire::authzed::v1::Relationship;
+use tonic::metadata::MetadataMap;
+
+use crate::methods::Method;
+
+/// One relationship as a message of `authzed.api.v1`; repeated for each relationship.
+const CONTEXTUAL_TUPLE: &str = "quorate-relationship-bin";
+static CONTEXTUAL_TUPLE_HEADER: HeaderName = HeaderName::from_static(CONTEXTUAL_TUPLE);
+
+/// The contextual relationships of a request, for a store of this language.
+pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> Result<Vec<Tuple>, Error> {
+    // Most requests have none.
+    let headers: &HeaderMap = metadata.as_ref();
+    if !headers.contains_key(&CONTEXTUAL_TUPLE_HEADER) {
+        return Ok(Vec::new());
+    }
+    let invalid = |what: &str| Error::new(ErrorCode::InvalidArgument, format!("{CONTEXTUAL_TUPLE}: {what}"));
+    let read = |value: &tonic::metadata::BinaryMetadataValue| {
+        let bytes = value.to_bytes().map_err(|_| invalid("it is not base64"))?;
+        let message = Relationship::decode(bytes).map_err(|_| invalid("it is not an authzed.api.v1.Relationship"))?;
+        to_tuple(language, Some(message)).map_err(|error| invalid(&error.message))
+    };
+    metadata.get_all_bin(CONTEXTUAL_TUPLE).iter().map(read).collect()
+}
+
+/// Refuses contextual relationships in a call that is no question about permissions: they would have no effect.
+pub(crate) fn refuse_contextual_tuples(metadata: &MetadataMap, method: &Method) -> Result<(), Error> {
+    if method.takes_relationships() || metadata.get_bin(CONTEXTUAL_TUPLE).is_none() {
+        return Ok(());
+    }
+    let message = format!("{CONTEXTUAL_TUPLE} is not supported by {}; omit it", method.name);
+    Err(Error::new(ErrorCode::InvalidArgument, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
+    use tonic::metadata::MetadataValue;
+
+    use super::*;
+
+    #[test]
+    fn relationships_come_as_messages_and_with_questions_alone() {
+        let object = |object_type: &str, object_id: &str| {
+            Some(ObjectReference { object_type: object_type.into(), object_id: object_id.into() })
+        };
+        let subject = |id| Some(SubjectReference { object: object("user", id), ..Default::default() });
+        let message = |id| Relationship {
+            resource: object("document", "plan"),
+            relation: "viewer".into(),
+            subject: subject(id),
+            ..Default::default()
+        };
+        let mut metadata = MetadataMap::new();
+        for id in ["ada", "bob"] {
+            metadata.append_bin(CONTEXTUAL_TUPLE, MetadataValue::from_bytes(&message(id).encode_to_vec()));
+        }
+        let found = contextual_tuples(Language::Spicedb, &metadata).expect("two");
+        let found: Vec<String> = found.iter().map(|tuple| tuple.key.to_string()).collect();
+        assert_eq!(found, ["document:plan#viewer@user:ada", "document:plan#viewer@user:bob"]);
+        let of = |path| refuse_contextual_tuples(&metadata, Method::at(path).expect("served"));
+        assert_eq!(of("/authzed.api.v1.PermissionsService/CheckPermission"), Ok(()));
+        let refused = of("/authzed.api.v1.PermissionsService/WriteRelationships").expect_err("no question");
+        assert_eq!(refused.code, ErrorCode::InvalidArgument);
+        for wrong in [&b"\xff"[..], b""] {
+            let mut metadata = MetadataMap::new();
+            metadata.append_bin(CONTEXTUAL_TUPLE, MetadataValue::from_bytes(wrong));
+            assert_eq!(
+                contextual_tuples(Language::Spicedb, &metadata).expect_err("no relationship").code,
+                ErrorCode::InvalidArgument
+            );
+        }
+    }
+}

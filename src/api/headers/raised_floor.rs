@@ -1,0 +1,38 @@
+//! `quorate-consistency-raised`: the answer reports when a floor raised the consistency of the request, to what level,
+//! and the object type of the floor.
+
+use quorate_service::RaisedFloor;
+use tonic::Response;
+use tonic::metadata::{Ascii, MetadataValue};
+
+/// Metadata of a response: `fully_consistent (payment)`, `max_staleness=5s (catalog)`.
+const CONSISTENCY_RAISED: &str = "quorate-consistency-raised";
+
+/// Makes a response with this message, and the header if a floor applied.
+pub(crate) fn respond<T>(message: T, raised: Option<&RaisedFloor>) -> Response<T> {
+    let mut response = Response::new(message);
+    let value: Option<MetadataValue<Ascii>> = raised.and_then(|raised| raised.to_string().parse().ok());
+    if let Some(value) = value {
+        response.metadata_mut().insert(CONSISTENCY_RAISED, value);
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::{Floor, TypeName};
+
+    use super::*;
+
+    #[test]
+    fn only_what_was_raised_says_so() {
+        let by = TypeName::new("tenant/payment").expect("valid");
+        let raised = RaisedFloor { to: Floor::FullyConsistent, by };
+        let found = respond((), Some(&raised));
+        assert_eq!(
+            found.metadata().get(CONSISTENCY_RAISED).expect("it was raised"),
+            "fully_consistent (tenant/payment)"
+        );
+        assert!(respond((), None).metadata().is_empty());
+    }
+}

@@ -1,0 +1,147 @@
+//! The served calls with their static properties, from one table. A call is looked up once, when its request arrives, and
+//! the result is attached to the request.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::LazyLock;
+
+use foldhash::HashMap;
+use http::Request;
+use quorate_runtime::security::Scope;
+pub(crate) use table::CallKind;
+use table::{ADMINISTRATION, Extent, Property, Row, TABLE, TypeRule};
+
+static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
+    let methods = TABLE.iter().flat_map(|(service, rows)| rows.iter().map(|row| Method::from_row(service, *row)));
+    methods.map(|method| (format!("/{}", method.full_name), method)).collect()
+});
+
+/// A served call.
+#[derive(Debug)]
+pub(crate) struct Method {
+    /// `authzed.api.v1.PermissionsService/CheckPermission`.
+    pub(crate) full_name: String,
+    /// `authzed.api.v1.PermissionsService`.
+    pub(crate) service: &'static str,
+    /// The name within the service.
+    pub(crate) name: &'static str,
+    /// The way in which the node handles the call.
+    pub(crate) kind: CallKind,
+    /// How many checks the call has; `None` if it is about something else.
+    pub(crate) checks: Option<Checks>,
+    scope: Scope,
+    extent: Extent,
+    type_rule: TypeRule,
+    properties: &'static [Property],
+}
+
+/// The number of checks in a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checks {
+    /// One.
+    One,
+    /// A list.
+    Many,
+}
+
+/// The result of the lookup of a request's path.
+#[derive(Debug, Clone, Copy)]
+struct RequestedMethod(Option<&'static Method>);
+
+impl Method {
+    fn from_row(service: &'static str, row: Row) -> Self {
+        let (name, scope, extent, type_rule, properties) = row;
+        let kind = properties.iter().find_map(|it| if let Property::Kind(kind) = it { Some(*kind) } else { None });
+        let kind = kind.unwrap_or(CallKind::Plain);
+        let one = properties.contains(&Property::OneCheck).then_some(Checks::One);
+        let checks = properties.contains(&Property::ManyChecks).then_some(Checks::Many).or(one);
+        Self {
+            full_name: format!("{service}/{name}"),
+            service,
+            name,
+            kind,
+            checks,
+            scope,
+            extent,
+            type_rule,
+            properties,
+        }
+    }
+
+    /// The call at `path`, if it is served.
+    pub(crate) fn at(path: &str) -> Option<&'static Self> {
+        METHODS.get(path)
+    }
+
+    /// The call that `request` makes, if it is served; looked up on first use.
+    pub(crate) fn from_request<B>(request: &mut Request<B>) -> Option<&'static Self> {
+        if let Some(RequestedMethod(method)) = request.extensions().get() {
+            return *method;
+        }
+        let method = Self::at(request.uri().path());
+        request.extensions_mut().insert(RequestedMethod(method));
+        method
+    }
+
+    /// All served calls.
+    pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
+        METHODS.values()
+    }
+
+    /// The scope that a key needs for a call. Only administrators learn that a call is not served.
+    pub(crate) fn needed(method: Option<&Self>) -> Scope {
+        method.map_or(Scope::Admin, |method| method.scope)
+    }
+
+    /// Whether the key needs the scope `read` besides.
+    pub(crate) fn also_reads(&self) -> bool {
+        self.properties.contains(&Property::AlsoReads)
+    }
+
+    /// Whether a key that is bound to types can make the call.
+    pub(crate) fn admits_types(&self) -> bool {
+        matches!(self.type_rule, TypeRule::Obeys | TypeRule::NoObjects)
+    }
+
+    /// Whether the call is about one store, not about the whole cluster.
+    pub(crate) fn is_of_one_store(&self) -> bool {
+        self.extent == Extent::Store
+    }
+
+    /// Whether the call is for operators, who must have access even to an overloaded node.
+    pub(crate) fn is_administration(&self) -> bool {
+        self.service == ADMINISTRATION
+    }
+
+    /// Whether a request may have contextual relationships.
+    pub(crate) fn takes_relationships(&self) -> bool {
+        self.properties.contains(&Property::Contextual)
+    }
+
+    /// Whether a request may name a schema version to use.
+    pub(crate) fn takes_version(&self) -> bool {
+        self.properties.contains(&Property::Version)
+    }
+
+    /// Whether a request may be about the past: if it can name an exact zookie, or reads the schema.
+    pub(crate) fn takes_past(&self) -> bool {
+        self.properties.contains(&Property::Past)
+    }
+
+    /// Whether the call changes something.
+    pub(crate) fn changes(&self) -> bool {
+        ![Scope::Read, Scope::Edge].contains(&self.scope) && !self.properties.contains(&Property::ReadOnly)
+    }
+
+    /// Whether the call writes to the Raft log, other than by changing the cluster.
+    pub(crate) fn is_write(&self) -> bool {
+        self.changes() && !self.is_administration() && !self.properties.contains(&Property::Unlogged)
+    }
+
+    /// Whether a failed call had no effect, unless its error says otherwise. A change to the cluster may have begun.
+    pub(crate) fn is_plain(&self) -> bool {
+        !self.is_administration()
+    }
+}

@@ -1,0 +1,224 @@
+//! The table of served calls: one row for each, with all that the middleware must know about the call.
+//!
+//! Invariant: a call without a row is refused, and a row has no default for its scope, its stores or its types. So a new
+//! call is closed until its row says who may make it.
+
+use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema, Suspend, Write};
+
+use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
+use self::Extent::{Cluster, Store};
+use self::Property::{AlsoReads, Contextual, Kind, ManyChecks, OneCheck, Past, ReadOnly, Unlogged, Version};
+use self::TypeRule::{AllTypes, NoObjects, Obeys};
+
+/// The name of a call within its service, the scope that it needs, and the rest.
+pub(super) type Row = (&'static str, Scope, Extent, TypeRule, &'static [Property]);
+
+/// What a call is about. Keys that are bound to stores cannot make calls about the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    Store,
+    Cluster,
+}
+
+/// How a call treats a key that is bound to types.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TypeRule {
+    /// The handler gets the binding, and limits the request and the answer to its types.
+    Obeys,
+    /// The call changes nothing, and shows no relationships and no objects: only schemas, or the state of the cluster.
+    NoObjects,
+    /// The call concerns all types, so such a key is refused before the message is read.
+    AllTypes,
+}
+
+/// What only some calls have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Property {
+    /// The node handles the call in a special way.
+    Kind(CallKind),
+    /// The call is one check, for the audit log.
+    OneCheck,
+    /// The call is a list of checks, for the audit log.
+    ManyChecks,
+    /// A request may have contextual relationships.
+    Contextual,
+    /// A request may name a schema version to use.
+    Version,
+    /// A request may be about the past.
+    Past,
+    /// The call changes nothing, but needs a key for more than reading: it helps the authors of schemas, or shows other
+    /// clients' requests, rows of their databases, or why somebody is suspended.
+    ReadOnly,
+    /// The answer of a write shows relationships, so the key needs the scope `read` too.
+    AlsoReads,
+    /// The audit log counts the call as a change, but the call writes nothing to the Raft log.
+    Unlogged,
+}
+
+/// The way in which the node handles a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    /// No special handling.
+    Plain,
+    /// The call always runs on the evaluation threads, which has a cost. A single check mostly does not.
+    Evaluated,
+    /// The client sends a stream of messages.
+    Import,
+    /// The call stays open as long as the client wants.
+    Watch,
+    /// Like `Watch`, and the client may also send messages as slowly as it wants.
+    Follow,
+    /// The call reports progress, so its answer begins before the result is known.
+    Reports,
+}
+
+/// The service for operators.
+pub(super) const ADMINISTRATION: &str = "quorate.v1.ClusterService";
+
+/// The rows, by service.
+#[rustfmt::skip]
+pub(super) const TABLE: &[(&str, &[Row])] = &[
+    ("authzed.api.v1.PermissionsService", &[
+        ("CheckPermission", Read, Store, Obeys, &[OneCheck, Contextual, Version, Past]),
+        ("CheckBulkPermissions", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated), Contextual, Version, Past]),
+        ("ExpandPermissionTree", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
+        ("LookupResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
+        ("LookupSubjects", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
+        ("ReadRelationships", Read, Store, Obeys, &[Past]),
+        ("ExportBulkRelationships", Read, Store, Obeys, &[Past]),
+        ("WriteRelationships", Write, Store, Obeys, &[Version]),
+        ("DeleteRelationships", Write, Store, Obeys, &[]),
+        ("ImportBulkRelationships", Write, Store, Obeys, &[Kind(Import)]),
+    ]),
+    ("authzed.api.v1.SchemaService", &[
+        ("ReadSchema", Read, Store, NoObjects, &[Past]),
+        ("ReflectSchema", Read, Store, NoObjects, &[Version, Past]),
+        ("DiffSchema", Read, Store, NoObjects, &[Past]),
+        ("ComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
+        ("DependentRelations", Read, Store, NoObjects, &[Version, Past]),
+        ("WriteSchema", Schema, Store, AllTypes, &[]),
+    ]),
+    ("authzed.api.v1.WatchService", &[
+        ("Watch", Read, Store, Obeys, &[Kind(Watch)]),
+    ]),
+    ("authzed.api.v1.ExperimentalService", &[
+        ("BulkExportRelationships", Read, Store, Obeys, &[Past]),
+        ("BulkCheckPermission", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated), Contextual, Version, Past]),
+        ("ExperimentalReflectSchema", Read, Store, NoObjects, &[Version, Past]),
+        ("ExperimentalComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
+        ("ExperimentalDependentRelations", Read, Store, NoObjects, &[Version, Past]),
+        ("ExperimentalDiffSchema", Read, Store, NoObjects, &[Past]),
+        ("ExperimentalCountRelationships", Read, Store, AllTypes, &[]),
+        ("BulkImportRelationships", Write, Store, Obeys, &[Kind(Import)]),
+        ("ExperimentalRegisterRelationshipCounter", Schema, Store, AllTypes, &[]),
+        ("ExperimentalUnregisterRelationshipCounter", Schema, Store, AllTypes, &[]),
+    ]),
+    ("openfga.v1.OpenFGAService", &[
+        ("Read", Read, Store, Obeys, &[]),
+        ("Check", Read, Store, Obeys, &[OneCheck]),
+        ("BatchCheck", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated)]),
+        ("Expand", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("ListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("StreamedListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("ListUsers", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("ReadChanges", Read, Store, Obeys, &[]),
+        ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
+        ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
+        ("ReadAssertions", Read, Store, AllTypes, &[]),
+        ("GetStore", Read, Store, NoObjects, &[]),
+        ("ListStores", Read, Cluster, NoObjects, &[]),
+        ("Write", Write, Store, Obeys, &[]),
+        ("WriteAuthorizationModel", Schema, Store, AllTypes, &[]),
+        ("WriteAssertions", Schema, Store, AllTypes, &[]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[]),
+        ("UpdateStore", Admin, Cluster, AllTypes, &[]),
+        ("DeleteStore", Admin, Cluster, AllTypes, &[]),
+    ]),
+    ("quorate.v1.ConsistencyService", &[
+        ("ContentChangeCheck", Read, Store, Obeys, &[OneCheck, Version]),
+        ("GetFloors", Read, Store, NoObjects, &[]),
+        ("SetFloors", Admin, Store, AllTypes, &[]),
+    ]),
+    ("quorate.v1.HistoryService", &[
+        ("ReadRelationshipLog", Read, Store, Obeys, &[Past]),
+        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads]),
+    ]),
+    ("quorate.v1.SchemaPlanService", &[
+        ("PlanSchema", Schema, Store, AllTypes, &[ReadOnly]),
+        ("ValidateFiles", Read, Store, NoObjects, &[]),
+    ]),
+    ("quorate.v1.SchemaVersionService", &[
+        ("ListSchemaVersions", Read, Store, NoObjects, &[]),
+        ("ReadSchemaVersion", Read, Store, NoObjects, &[]),
+        ("DiffSchemaVersions", Read, Store, NoObjects, &[]),
+        ("GetRollout", Read, Store, NoObjects, &[]),
+        ("KeepSchema", Schema, Store, AllTypes, &[]),
+        ("ReleaseSchema", Schema, Store, AllTypes, &[]),
+        ("RetireSchema", Schema, Store, AllTypes, &[]),
+        ("StartRollout", Schema, Store, AllTypes, &[]),
+        ("StepRollout", Schema, Store, AllTypes, &[]),
+        ("FinishRollout", Schema, Store, AllTypes, &[]),
+        ("StopRollout", Schema, Store, AllTypes, &[]),
+    ]),
+    ("quorate.v1.SchemaShadowService", &[
+        ("StartShadow", Schema, Store, AllTypes, &[]),
+        ("StopShadow", Schema, Store, AllTypes, &[]),
+        ("ListShadowDifferences", Schema, Store, AllTypes, &[ReadOnly]),
+        ("GetShadow", Read, Store, AllTypes, &[]),
+        ("CheckUnderSchema", Read, Store, Obeys, &[Past]),
+    ]),
+    ("quorate.v1.EdgeService", &[
+        // These two by the limits of enforcement points, which have the types of the binding.
+        ("Follow", Edge, Store, Obeys, &[Kind(Follow)]),
+        ("DigestScope", Edge, Store, Obeys, &[]),
+        ("ListPoints", Read, Store, NoObjects, &[]),
+        ("WaitEnforced", Read, Store, NoObjects, &[]),
+        ("RemovePoint", Admin, Store, AllTypes, &[]),
+        ("SetPointMode", Admin, Store, Obeys, &[]),
+    ]),
+    ("quorate.v1.SuspensionService", &[
+        // The types are those of the subjects.
+        ("Suspend", Suspend, Store, Obeys, &[]),
+        ("Resume", Suspend, Store, Obeys, &[]),
+        ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly]),
+    ]),
+    ("quorate.v1.StoreService", &[
+        ("GetStore", Read, Store, NoObjects, &[]),
+        ("ListStores", Read, Cluster, NoObjects, &[]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[]),
+        ("DeleteStore", Admin, Cluster, AllTypes, &[]),
+    ]),
+    ("quorate.v1.BackupService", &[
+        ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),
+    ]),
+    ("quorate.v1.KeyService", &[
+        ("ListKeyUse", Read, Cluster, AllTypes, &[]),
+    ]),
+    (ADMINISTRATION, &[
+        ("Status", Read, Cluster, NoObjects, &[]),
+        ("Overview", Read, Cluster, NoObjects, &[]),
+        ("Init", Admin, Cluster, AllTypes, &[]),
+        ("Join", Admin, Cluster, AllTypes, &[Kind(Reports)]),
+        ("TransferLeader", Admin, Cluster, AllTypes, &[]),
+        ("Promote", Admin, Cluster, AllTypes, &[]),
+        ("Demote", Admin, Cluster, AllTypes, &[]),
+        ("Remove", Admin, Cluster, AllTypes, &[]),
+        ("Upgrade", Admin, Cluster, AllTypes, &[]),
+        ("SetHomeRegion", Admin, Cluster, AllTypes, &[]),
+        ("Snapshot", Admin, Cluster, AllTypes, &[]),
+    ]),
+    ("quorate.v1.ConnectorService", &[
+        ("ListSources", Read, Store, Obeys, &[]),
+        ("WaitForSource", Read, Store, NoObjects, &[]),
+        ("RegisterSource", Schema, Store, Obeys, &[]),
+        ("RemoveSource", Schema, Store, Obeys, &[]),
+        ("OpenSource", Connect, Store, Obeys, &[]),
+        ("ReleaseSource", Connect, Store, Obeys, &[]),
+        ("Ingest", Connect, Store, Obeys, &[]),
+        ("BeginReconcile", Connect, Store, Obeys, &[]),
+        ("Sweep", Connect, Store, Obeys, &[]),
+        ("ConfirmSweep", Connect, Store, Obeys, &[]),
+        ("ReadSourceRows", Connect, Store, Obeys, &[ReadOnly]),
+        ("RetryRows", Connect, Store, Obeys, &[]),
+    ]),
+];

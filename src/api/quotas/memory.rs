@@ -1,0 +1,95 @@
+//! The memory limit for the bodies of all requests together.
+//!
+//! Nothing waits for memory: two half-read bodies could wait for each other forever.
+
+use std::sync::Arc;
+
+use quorate_core::model::limits;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+use super::refusals;
+
+/// The number of bytes in one unit of memory.
+const MEMORY_UNIT_BYTES: usize = 4 << 10;
+
+/// The available memory.
+#[derive(Debug, Clone)]
+pub(crate) struct MemoryBudget {
+    pieces: Arc<Semaphore>,
+}
+
+impl MemoryBudget {
+    /// Creates a budget of this many bytes.
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
+    }
+
+    /// Creates an empty share.
+    pub(crate) fn share(&self) -> MemoryShare {
+        MemoryShare { memory: self.clone(), taken: None, left: 0 }
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::new(limits::GATEWAY_BODIES_BYTES)
+    }
+}
+
+/// The memory of one body, released on drop.
+#[derive(Debug)]
+pub(crate) struct MemoryShare {
+    memory: MemoryBudget,
+    taken: Option<OwnedSemaphorePermit>,
+    /// The unused bytes of the last unit.
+    left: usize,
+}
+
+impl MemoryShare {
+    /// Takes this many more bytes.
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
+        if let Some(left) = self.left.checked_sub(bytes) {
+            self.left = left;
+            return Ok(());
+        }
+        const FULL: &str = "the requests that the node is reading need more memory than it has for them; send a smaller \
+                            request, or try again later";
+        let pieces = (bytes - self.left).div_ceil(MEMORY_UNIT_BYTES);
+        let more = u32::try_from(pieces).ok().and_then(|pieces| {
+            let semaphore = Arc::clone(&self.memory.pieces);
+            semaphore.try_acquire_many_owned(pieces).ok()
+        });
+        let more = more.ok_or_else(|| {
+            refusals::count("memory");
+            Status::resource_exhausted(FULL)
+        })?;
+        self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
+        match &mut self.taken {
+            Some(taken) => taken.merge(more),
+            None => self.taken = Some(more),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn shares_never_take_more_than_there_is_and_give_it_back() {
+        let memory = MemoryBudget::new(3 * MEMORY_UNIT_BYTES);
+        let mut one = memory.share();
+        (0..MEMORY_UNIT_BYTES).for_each(|_| one.take(1).expect("one piece"));
+        let mut other = memory.share();
+        other.take(2 * MEMORY_UNIT_BYTES).expect("the rest");
+        assert_eq!(one.take(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
+        drop(other);
+        one.take(2 * MEMORY_UNIT_BYTES).expect("given back");
+        assert_eq!(one.take(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
+        drop(one);
+        assert_eq!(memory.pieces.available_permits(), 3);
+    }
+}

@@ -1,0 +1,51 @@
+//! The errors for requests that exceed a limit of this node. Each is counted by limit.
+
+use quorate_core::model::{Error, ErrorCode};
+use quorate_runtime::security::LimitExceeded;
+use quorate_runtime::telemetry::{METRICS, RefusalLabels};
+
+/// Whom a limit applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum QuotaOwner<'a> {
+    Key(&'a str),
+    /// All tokens of one subject, by the name of their holder.
+    Token(&'a str),
+    Store(&'a str),
+    Node,
+}
+
+/// The error for a request that exceeds a limit of `whose`.
+pub(super) fn refused(exceeded: LimitExceeded, whose: QuotaOwner<'_>) -> Error {
+    let (who, of, [rate, concurrency]) = match whose {
+        QuotaOwner::Key(name) => (format!("the key {name}"), "key", ["key_rate", "key_concurrency"]),
+        QuotaOwner::Token(name) => (format!("the {name}"), "token", ["token_rate", "token_concurrency"]),
+        QuotaOwner::Store(name) => {
+            (format!("all clients of the store {name} together"), "store", ["store_rate", "store_concurrency"])
+        }
+        QuotaOwner::Node => ("all clients of this node together".to_owned(), "node", ["node_rate", "node_concurrency"]),
+    };
+    match exceeded {
+        LimitExceeded::Rate(wait) => {
+            count(rate);
+            let message = format!("{who} exceeded the limit of requests per second; try again in {wait:.1?}");
+            Error::new(ErrorCode::RateLimited, message).with("limit_of", of).retry_after(wait)
+        }
+        LimitExceeded::Concurrency => {
+            count(concurrency);
+            let message = format!("{who} exceeded the limit of requests at the same time; wait for answers first");
+            Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", of)
+        }
+    }
+}
+
+/// The error for a watch that would exceed the limit of `most` open ones.
+pub(super) fn too_many_watches(most: usize) -> Error {
+    count("watches");
+    let message = format!("this node has reached its limit of {most} open watches; use another node");
+    Error::new(ErrorCode::ResourceExhausted, message).with("limit", "watches")
+}
+
+/// Counts a request that was refused because of `limit`.
+pub(super) fn count(limit: &'static str) {
+    METRICS.requests_refused.get_or_create(&RefusalLabels { limit }).inc();
+}
