@@ -19,7 +19,7 @@ use crate::methods::{CallKind, Method};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::{Quotas, RequestPermit};
 use crate::request_body::{RequestBody, aborted_if_broken};
-use crate::response::hold;
+use crate::response::keep_until_sent;
 use crate::to_status;
 use crate::write_outcome::WriteCall;
 
@@ -179,13 +179,13 @@ impl Middleware<Body> for RequireKey {
         if let Some(end_s) = end_s.filter(|_| is_stream) {
             request = request.map(|body| Body::new(ExpiringBody::request(body, end_s)));
         }
-        holding(call(request), admitted, write, end_s)
+        with_permit(call(request), admitted, write, end_s)
     }
 }
 
 /// Keeps the reserved places of a request until its answer has been sent. The error of a `write` gets its outcome, and a
 /// stream ends with its token, at `end_s`.
-fn holding<E: Send + 'static>(
+fn with_permit<E: Send + 'static>(
     answer: impl Future<Output = Result<Response<Body>, E>> + Send + 'static,
     admitted: RequestPermit,
     write: Option<WriteCall>,
@@ -197,7 +197,7 @@ fn holding<E: Send + 'static>(
             write.explain_answer(response.headers_mut());
         }
         Ok(match end_s {
-            None => hold(response, admitted),
+            None => keep_until_sent(response, admitted),
             Some(end_s) => response.map(|body| Body::new(ExpiringBody::answer(body, end_s, admitted))),
         })
     })

@@ -8,7 +8,7 @@ use tonic::body::Body;
 
 use crate::auth::RequireKey;
 use crate::middleware::{AnswerFuture, Middleware, MiddlewareLayer, boxed};
-use crate::response::{has_ended, hold};
+use crate::response::{has_ended, keep_until_sent};
 
 /// The maximum number of open calls on a connection before its client has authenticated; with one more, the connection
 /// ends. Health checks and reflection need a few.
@@ -66,7 +66,7 @@ impl<In> Middleware<In> for ConnectionAuth {
                 // The call is open until its answer has been sent.
                 let open = handle.open_call(MAX_UNAUTHENTICATED_CALLS);
                 let answer = call(request);
-                Box::pin(async move { Ok(hold(answer.await?, open)) })
+                Box::pin(async move { Ok(keep_until_sent(answer.await?, open)) })
             }
             Credential::Answer => {
                 let answer = call(request);

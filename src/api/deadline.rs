@@ -9,34 +9,34 @@ use tonic::metadata::MetadataMap;
 /// The header with the client's timeout.
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The maximum timeout for one answer; longer ones are reduced to it.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The maximum timeout for a stream.
-pub(crate) const LONGEST_STREAM: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const MAX_STREAM_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The answer leaves this much before the client gives up, or a tenth of its timeout if that is less: an answer that
 /// says "the outcome is unknown" is worth nothing to a client that has stopped listening.
 const MARGIN: Duration = Duration::from_millis(100);
 
 /// The instant by which the answer must be ready; `default` applies if the client sets no timeout.
 pub(crate) fn deadline(metadata: &MetadataMap, default: Duration) -> Instant {
-    Instant::now() + allowance(metadata, default)
+    Instant::now() + time_limit(metadata, default)
 }
 
 /// Both [`deadline`] and [`stream_deadline`], from one reading of the clock.
 pub(crate) fn deadlines(metadata: &MetadataMap, default: Duration) -> (Instant, Option<Instant>) {
     let now = Instant::now();
-    (now + allowance(metadata, default), asked(metadata, LONGEST_STREAM).map(|timeout| now + timeout))
+    (now + time_limit(metadata, default), requested_timeout(metadata, MAX_STREAM_DURATION).map(|timeout| now + timeout))
 }
 
 /// The instant by which a stream must end; `None` if the client sets no timeout.
 pub(crate) fn stream_deadline(metadata: &MetadataMap) -> Option<Instant> {
-    Some(Instant::now() + asked(metadata, LONGEST_STREAM)?)
+    Some(Instant::now() + requested_timeout(metadata, MAX_STREAM_DURATION)?)
 }
 
-fn allowance(metadata: &MetadataMap, default: Duration) -> Duration {
-    asked(metadata, LONGEST).unwrap_or(default.min(LONGEST))
+fn time_limit(metadata: &MetadataMap, default: Duration) -> Duration {
+    requested_timeout(metadata, MAX_TIMEOUT).unwrap_or(default.min(MAX_TIMEOUT))
 }
 
-fn asked(metadata: &MetadataMap, longest: Duration) -> Option<Duration> {
+fn requested_timeout(metadata: &MetadataMap, longest: Duration) -> Option<Duration> {
     let headers: &HeaderMap = metadata.as_ref();
     let timeout = headers.get(&TIMEOUT)?.to_str().ok().and_then(parse)?.min(longest);
     Some(timeout - MARGIN.min(timeout / 10))
@@ -73,7 +73,7 @@ mod tests {
             (Some("100m"), Duration::from_millis(90)),
             (Some("1000u"), Duration::from_micros(900)),
             (Some("0n"), Duration::ZERO),
-            (Some("99999999H"), LONGEST - MARGIN),
+            (Some("99999999H"), MAX_TIMEOUT - MARGIN),
             (Some("S"), default),
             (Some("123456789S"), default),
             (Some("1x"), default),
@@ -84,21 +84,23 @@ mod tests {
             if let Some(header) = header {
                 metadata.insert("grpc-timeout", header.parse().expect("ASCII"));
             }
-            assert_eq!(allowance(&metadata, default), expected, "{header:?}");
+            assert_eq!(time_limit(&metadata, default), expected, "{header:?}");
         }
     }
 
     #[test]
     fn a_stream_may_take_as_long_as_its_client_says() {
         let hours = |hours: u64| Duration::from_secs(hours * 3600);
-        for (header, expected) in
-            [(None, None), (Some("3H"), Some(hours(3) - MARGIN)), (Some("99999999H"), Some(LONGEST_STREAM - MARGIN))]
-        {
+        for (header, expected) in [
+            (None, None),
+            (Some("3H"), Some(hours(3) - MARGIN)),
+            (Some("99999999H"), Some(MAX_STREAM_DURATION - MARGIN)),
+        ] {
             let mut metadata = MetadataMap::new();
             if let Some(header) = header {
                 metadata.insert("grpc-timeout", header.parse().expect("ASCII"));
             }
-            assert_eq!(asked(&metadata, LONGEST_STREAM), expected, "{header:?}");
+            assert_eq!(requested_timeout(&metadata, MAX_STREAM_DURATION), expected, "{header:?}");
             assert_eq!(stream_deadline(&metadata).is_some(), expected.is_some());
         }
     }

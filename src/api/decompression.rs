@@ -30,7 +30,7 @@ const COMPRESSED: u8 = 1;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decompression {
     /// The maximum size of a message, in bytes.
-    pub(crate) most: usize,
+    pub(crate) max_bytes: usize,
 }
 
 impl Middleware<Body> for Decompression {
@@ -39,10 +39,10 @@ impl Middleware<Body> for Decompression {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let Self { most } = *self;
+        let Self { max_bytes } = *self;
         if request.headers().get(ENCODING).is_some_and(|value| value.as_bytes() == S2.as_bytes()) {
             request.headers_mut().remove(ENCODING);
-            request = request.map(|body| Body::new(DecompressedBody { body, held: BytesMut::new(), most }));
+            request = request.map(|body| Body::new(DecompressedBody { body, held: BytesMut::new(), max_bytes }));
         }
         let answer = call(request);
         Box::pin(async move {
@@ -61,7 +61,7 @@ struct DecompressedBody {
     body: Body,
     /// The received part of the next message.
     held: BytesMut,
-    most: usize,
+    max_bytes: usize,
 }
 
 impl DecompressedBody {
@@ -70,9 +70,9 @@ impl DecompressedBody {
         let Some((head, _)) = self.held.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let [kind, length @ ..] = *head;
         let length = u32::from_be_bytes(length) as usize;
-        let most = self.most;
-        if length > most {
-            return Err(Status::out_of_range(format!("the message has {length} bytes; the limit is {most}")));
+        let max_bytes = self.max_bytes;
+        if length > max_bytes {
+            return Err(Status::out_of_range(format!("the message has {length} bytes; the limit is {max_bytes}")));
         }
         if self.held.len() < HEAD_BYTES + length {
             return Ok(None);
@@ -81,7 +81,7 @@ impl DecompressedBody {
         if kind != COMPRESSED {
             return Ok(Some(whole.freeze()));
         }
-        let message = s2::decompress(&whole[HEAD_BYTES..], most).map_err(|error| {
+        let message = s2::decompress(&whole[HEAD_BYTES..], max_bytes).map_err(|error| {
             let told = format!("the message cannot be decompressed with {S2}: {error}");
             match error {
                 S2Error::TooLarge { .. } => Status::resource_exhausted(told),
@@ -153,7 +153,7 @@ mod tests {
             sender.send((left, read)).expect("it is waited for");
             Ok::<_, Infallible>(Response::new(Body::empty()))
         };
-        Decompression { most: limits::MESSAGE_BYTES }
+        Decompression { max_bytes: limits::MESSAGE_BYTES }
             .handle(request, service)
             .await
             .unwrap_or_else(|never| match never {});
@@ -195,7 +195,7 @@ mod tests {
             response.headers_mut().insert(ACCEPTED, HeaderValue::from_static("gzip,identity"));
             Ok::<_, Infallible>(response)
         };
-        let answer = Decompression { most: 9 }.handle(Request::new(Body::empty()), refuse).await;
+        let answer = Decompression { max_bytes: 9 }.handle(Request::new(Body::empty()), refuse).await;
         let response = answer.unwrap_or_else(|never| match never {});
         assert_eq!(response.headers()[ACCEPTED], "s2,gzip,identity");
     }

@@ -31,7 +31,7 @@ const NEXT_REQUEST: Duration = Duration::from_secs(75);
 /// The maximum size of a request's head.
 const HEAD_BYTES: usize = 32 << 10;
 /// Time limit for discarding the rest of a body; `LEFTOVER_BYTES` limits its size.
-const LEFTOVER_PATIENCE: Duration = Duration::from_secs(5);
+const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEFTOVER_BYTES: usize = limits::MESSAGE_BYTES;
 
 /// Serves `router` on `listener` until `shutdown`, then lets running requests end. From `age` on, a connection ends with
@@ -134,12 +134,12 @@ impl Drop for DrainOnDrop {
             && let Ok(runtime) = Handle::try_current()
         {
             // There are at most as many of these tasks as connections.
-            runtime.spawn(tokio::time::timeout(LEFTOVER_PATIENCE, throw_away(body)));
+            runtime.spawn(tokio::time::timeout(LEFTOVER_TIMEOUT, discard(body)));
         }
     }
 }
 
-async fn throw_away(mut body: Incoming) {
+async fn discard(mut body: Incoming) {
     let mut left = LEFTOVER_BYTES;
     while let Some(Ok(frame)) = body.frame().await {
         let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };

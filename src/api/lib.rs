@@ -44,6 +44,7 @@ mod request_id;
 mod response;
 mod s2;
 mod server;
+mod shortcut;
 mod store_selector;
 #[cfg(test)]
 mod tests;

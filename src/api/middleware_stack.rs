@@ -8,7 +8,7 @@
 //! | metrics | all calls | all calls | `call_metrics.rs` |
 //! | trace | all calls | all calls | `call_trace.rs` |
 //! | id of the request, for the log | all calls | all calls | `request_id.rs` |
-//! | key, its scope, and quotas | needs a key | before the body | `auth.rs`, `quotas.rs` |
+//! | key, its scope, and quotas | needs a key | before the body | `auth.rs`, `quotas/` |
 //! | audit log | needs a key | needs a key | `audit/recorder.rs` |
 //! | the past of a question, the author of a write | needs a key | needs a key | `history_metadata.rs` |
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |

@@ -18,7 +18,8 @@ use tower::Service as _;
 use crate::auth::{RequireKey, bearer};
 use crate::methods::Method;
 use crate::quotas::RequestLimits;
-use crate::server::{self, ApiServices, Listeners, ServeError, Shortcut};
+use crate::server::{self, ApiServices, Listeners, ServeError};
+use crate::shortcut::Shortcut;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 use crate::to_status;
 

@@ -3,7 +3,7 @@
 //! Whatever a node warns of is a problem. Otherwise, a state that passes by itself within seconds is none: a script that
 //! runs every minute must not raise false alarms.
 //!
-//! Works on messages, since members may run other versions, and since the command line judges the answers that it gets
+//! Works on messages, since members may run other versions, and since the command line evaluates the answers that it gets
 //! itself by the same rules.
 
 use std::fmt::Display;
@@ -83,7 +83,7 @@ impl ProblemKind {
         }
     }
 
-    fn of_cluster(self, message: impl Into<String>) -> Problem {
+    fn about_cluster(self, message: impl Into<String>) -> Problem {
         let (code, section, critical) = self.facts();
         let code = code.to_owned();
         let message = message.into();
@@ -91,8 +91,8 @@ impl ProblemKind {
         Problem { code, node_id: None, message, runbook, critical, warning: String::new() }
     }
 
-    fn of_node(self, node_id: u64, message: impl Display) -> Problem {
-        Problem { node_id: Some(node_id), ..self.of_cluster(format!("node {node_id} {message}")) }
+    fn about_node(self, node_id: u64, message: impl Display) -> Problem {
+        Problem { node_id: Some(node_id), ..self.about_cluster(format!("node {node_id} {message}")) }
     }
 }
 
@@ -120,7 +120,7 @@ struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    fn of(member: &'a Member, asked: &'a StatusResponse, reports: &'a [MemberReport]) -> Self {
+    fn new(member: &'a Member, asked: &'a StatusResponse, reports: &'a [MemberReport]) -> Self {
         let report = reports.iter().find(|report| report.node_id == member.node_id);
         let said = match report {
             Some(report) => report.status.as_ref(),
@@ -136,27 +136,29 @@ impl<'a> Row<'a> {
 #[must_use]
 pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer: Observer) -> Vec<Problem> {
     match asked.state() {
-        State::Waiting => return vec![ProblemKind::NoCluster.of_cluster("this node is not a member of any cluster")],
-        State::Removed => return vec![ProblemKind::Removed.of_cluster("this node was removed from its cluster")],
+        State::Waiting => {
+            return vec![ProblemKind::NoCluster.about_cluster("this node is not a member of any cluster")];
+        }
+        State::Removed => return vec![ProblemKind::Removed.about_cluster("this node was removed from its cluster")],
         _ => {}
     }
-    let rows: Vec<Row<'_>> = asked.members.iter().map(|member| Row::of(member, asked, reports)).collect();
+    let rows: Vec<Row<'_>> = asked.members.iter().map(|member| Row::new(member, asked, reports)).collect();
     let answers: Vec<&StatusResponse> = rows.iter().filter_map(|row| row.said).collect();
-    let mut found = Vec::from_iter(divergence(&answers).map(|text| ProblemKind::StatesDiffer.of_cluster(text)));
+    let mut found = Vec::from_iter(divergence(&answers).map(|text| ProblemKind::StatesDiffer.about_cluster(text)));
     let voters = rows.iter().filter(|row| row.member.voter).count();
     let answering = rows.iter().filter(|row| row.member.voter && row.said.is_some()).count();
-    found.extend(of_voters(voters, answering));
+    found.extend(voter_problem(voters, answering));
     let has_leader = rows.iter().any(|row| row.member.node_id == asked.leader_id && row.said.is_some());
     if !has_leader {
         let why = match asked.leader_id {
             0 => "no leader is known".to_owned(),
             id => format!("node {id} was the last known leader, and does not answer"),
         };
-        found.push(ProblemKind::NoLeader.of_cluster(format!("the cluster has no leader: {why}")));
+        found.push(ProblemKind::NoLeader.about_cluster(format!("the cluster has no leader: {why}")));
     }
     for row in &rows {
         found.extend(row.said.into_iter().flat_map(warnings_of));
-        found.extend(of_member(row, observer, has_leader && answering > voters / 2));
+        found.extend(member_problem(row, observer, has_leader && answering > voters / 2));
     }
     found
 }
@@ -178,7 +180,7 @@ pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
 /// What a node warns of. One of an earlier version names no kinds, and one of a later version may name unknown ones.
 pub fn warnings_of(said: &StatusResponse) -> impl Iterator<Item = Problem> {
     said.warnings.iter().enumerate().map(move |(at, text)| {
-        let problem = ProblemKind::NodeWarns.of_node(said.node_id, format_args!("warns: {text}"));
+        let problem = ProblemKind::NodeWarns.about_node(said.node_id, format_args!("warns: {text}"));
         let warning = said.warning_codes.get(at).cloned().unwrap_or_default();
         match WarningKind::ALL.into_iter().find(|kind| kind.code() == warning) {
             Some(kind) => Problem { warning, runbook: runbook(kind.runbook()), ..problem },
@@ -188,23 +190,23 @@ pub fn warnings_of(said: &StatusResponse) -> impl Iterator<Item = Problem> {
 }
 
 /// The problem of a cluster that cannot write, or could not after the loss of one more voter.
-fn of_voters(voters: usize, answering: usize) -> Option<Problem> {
+fn voter_problem(voters: usize, answering: usize) -> Option<Problem> {
     let majority = voters / 2 + 1;
     let message = match voters {
         _ if answering > majority => return None,
         _ if answering < majority => {
             let message = format!("{answering} of {voters} voters answer, which is no majority: writes are refused");
-            return Some(ProblemKind::NoMajority.of_cluster(message));
+            return Some(ProblemKind::NoMajority.about_cluster(message));
         }
         1 => "the cluster has one voter: without it, nothing can be written or restored but from a backup; add two",
         2 => "the cluster has two voters and needs both: with one more, it survives the loss of any",
         _ => &format!("{answering} of {voters} voters answer: the loss of one more stops writes"),
     };
-    Some(ProblemKind::NoReserve.of_cluster(message))
+    Some(ProblemKind::NoReserve.about_cluster(message))
 }
 
 /// The problem of one member. Unless the cluster `commits`, the state of every node becomes old.
-fn of_member(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem> {
+fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem> {
     let id = row.member.node_id;
     let (kind, message) = match row.said {
         None if row.is_empty => (
@@ -235,26 +237,26 @@ fn of_member(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem
             _ => return None,
         },
     };
-    Some(kind.of_node(id, message))
+    Some(kind.about_node(id, message))
 }
 
 /// The problems of the sources of all stores.
-pub(crate) fn of_sources(sources: &SourceSummary) -> impl Iterator<Item = Problem> {
+pub(crate) fn source_problems(sources: &SourceSummary) -> impl Iterator<Item = Problem> {
     const LIST: &str = "see `quorate connect sources list`, in each store";
     let stalled: u64 =
         [SourceHealth::Silent, SourceHealth::Troubled].iter().filter_map(|it| sources.health.get(it)).sum();
     let stalled = (stalled > 0).then(|| {
         let whose = if stalled == 1 { "a source".to_owned() } else { format!("{stalled} sources") };
         ProblemKind::SourceStalled
-            .of_cluster(format!("changes of {whose} may not arrive, revocations included: {LIST}"))
+            .about_cluster(format!("changes of {whose} may not arrive, revocations included: {LIST}"))
     });
     let rows = sources.findings.unconfirmed;
     let unconfirmed = (rows > 0).then(|| {
         let message = format!("rows that are gone from their source still grant access ({rows}): {LIST}");
-        ProblemKind::SourceUnconfirmed.of_cluster(message)
+        ProblemKind::SourceUnconfirmed.about_cluster(message)
     });
     let incomplete = sources.findings.incomplete.then(|| {
-        ProblemKind::SourceIncomplete.of_cluster(format!("an identity provider must send everything again: {LIST}"))
+        ProblemKind::SourceIncomplete.about_cluster(format!("an identity provider must send everything again: {LIST}"))
     });
     stalled.into_iter().chain(unconfirmed).chain(incomplete)
 }
@@ -350,10 +352,10 @@ mod tests {
     fn sources_that_stall_or_wait_are_problems() {
         let mut sources = SourceSummary::default();
         sources.health.extend([(SourceHealth::Held, 2), (SourceHealth::Released, 1)]);
-        assert_eq!(of_sources(&sources).count(), 0);
+        assert_eq!(source_problems(&sources).count(), 0);
         sources.health.extend([(SourceHealth::Silent, 1), (SourceHealth::Troubled, 1)]);
         sources.findings.unconfirmed = 7;
-        let found: Vec<_> = of_sources(&sources).collect();
+        let found: Vec<_> = source_problems(&sources).collect();
         assert!(found[0].code == "SOURCE_STALLED" && found[0].message.contains("2 sources"), "{found:?}");
         assert!(found[1].code == "SOURCE_UNCONFIRMED" && found[1].message.contains("(7)"), "{found:?}");
     }

@@ -95,7 +95,7 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
         {
             let before = this.received.max(limits::GRPC_FREE_BYTES);
             this.received = this.received.saturating_add(bytes.len());
-            if let Err(full) = this.admitted.take(this.received.saturating_sub(before)) {
+            if let Err(full) = this.admitted.reserve_memory(this.received.saturating_sub(before)) {
                 return Poll::Ready(Some(Err(full)));
             }
         }

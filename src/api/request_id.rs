@@ -34,7 +34,7 @@ impl RequestId {
     {
         let Self { id, span } = self;
         let with_id = answer.map_ok(move |mut response: Response<Body>| {
-            response.headers_mut().insert(HEADER, unrepeated(id));
+            response.headers_mut().insert(HEADER, never_indexed(id));
             response
         });
         with_id.instrument(span)
@@ -48,7 +48,7 @@ pub(crate) fn choose(headers: &HeaderMap) -> HeaderValue {
 
 /// Marks the value of a header that hardly ever repeats, so that HTTP/2 does not remember it for later answers. To search
 /// and replace such values costs more than it saves, and they would push out those that do repeat.
-pub(crate) fn unrepeated(mut value: HeaderValue) -> HeaderValue {
+pub(crate) fn never_indexed(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value
 }

@@ -15,7 +15,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use crate::openfga::number_instead_of_code;
-use crate::request_id::{HEADER as REQUEST_ID, unrepeated};
+use crate::request_id::{HEADER as REQUEST_ID, never_indexed};
 
 /// The former name of the request's id in the trailers.
 const EARLIER_REQUEST_ID: HeaderName = HeaderName::from_static("io.spicedb.respmeta.requestid");
@@ -109,7 +109,7 @@ fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Op
     }
     if let Some(NodePosition { node_id, applied }) = position {
         trailers.insert(NODE, HeaderValue::from(node_id));
-        trailers.insert(APPLIED, unrepeated(HeaderValue::from(applied.index())));
+        trailers.insert(APPLIED, never_indexed(HeaderValue::from(applied.index())));
     }
     trailers.insert(DISPATCHED, HeaderValue::from_static("1"));
     trailers.insert(CACHED, HeaderValue::from_static("0"));
@@ -152,7 +152,7 @@ pub(crate) fn follow(response: Response<Body>, mut ended: impl FnMut(Code) + Sen
 }
 
 /// Keeps `held` until the answer has been sent.
-pub(crate) fn hold<T: Send + 'static>(response: Response<Body>, held: T) -> Response<Body> {
+pub(crate) fn keep_until_sent<T: Send + 'static>(response: Response<Body>, held: T) -> Response<Body> {
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
             let _held = &held;
@@ -265,7 +265,8 @@ mod tests {
     #[tokio::test]
     async fn what_is_held_is_dropped_with_the_answer() {
         let held = Arc::new(());
-        let response = hold(Response::new(Body::new(Full::new(Bytes::from_static(b"message")))), Arc::clone(&held));
+        let response =
+            keep_until_sent(Response::new(Body::new(Full::new(Bytes::from_static(b"message")))), Arc::clone(&held));
         assert_eq!(Arc::strong_count(&held), 2);
         let mut body = response.into_body();
         body.frame().await.expect("the message").expect("whole");

@@ -21,18 +21,18 @@ const IDENTIFIER: u8 = 0xff;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum S2Error {
     /// The content exceeds the limit.
-    #[error("it holds more than {most} bytes")]
+    #[error("it holds more than {max_bytes} bytes")]
     TooLarge {
         /// The limit in bytes.
-        most: usize,
+        max_bytes: usize,
     },
     /// The stream has another format, or is damaged.
     #[error("{0}")]
     Damaged(&'static str),
 }
 
-/// Decompresses `stream`, if its content has at most `most` bytes.
-pub(crate) fn decompress(stream: &[u8], most: usize) -> Result<Vec<u8>, S2Error> {
+/// Decompresses `stream`, if its content has at most `max_bytes` bytes.
+pub(crate) fn decompress(stream: &[u8], max_bytes: usize) -> Result<Vec<u8>, S2Error> {
     let mut rest = stream;
     let mut into = Vec::new();
     let mut begun = false;
@@ -44,13 +44,13 @@ pub(crate) fn decompress(stream: &[u8], most: usize) -> Result<Vec<u8>, S2Error>
             COMPRESSED => {
                 let (checksum, block) = checked(content)?;
                 let (length, _) = decode_len(block).map_err(|_| DAMAGED_BLOCK)?;
-                let begin = grow(&mut into, length, most)?;
+                let begin = grow(&mut into, length, max_bytes)?;
                 decode_into(&mut into[begin..], block).map_err(|_| DAMAGED_BLOCK)?;
                 verify(checksum, &into[begin..])?;
             }
             PLAIN => {
                 let (checksum, bytes) = checked(content)?;
-                let begin = grow(&mut into, bytes.len(), most)?;
+                let begin = grow(&mut into, bytes.len(), max_bytes)?;
                 into[begin..].copy_from_slice(bytes);
                 verify(checksum, bytes)?;
             }
@@ -79,10 +79,10 @@ fn checked(content: &[u8]) -> Result<(u32, &[u8]), S2Error> {
 }
 
 /// Extends `into` by `length` bytes, and returns the offset of the new part.
-fn grow(into: &mut Vec<u8>, length: usize, most: usize) -> Result<usize, S2Error> {
+fn grow(into: &mut Vec<u8>, length: usize, max_bytes: usize) -> Result<usize, S2Error> {
     let begin = into.len();
-    if length > most - begin {
-        return Err(S2Error::TooLarge { most });
+    if length > max_bytes - begin {
+        return Err(S2Error::TooLarge { max_bytes });
     }
     into.resize(begin + length, 0);
     Ok(begin)
@@ -106,7 +106,7 @@ pub(crate) mod tests {
     pub(crate) const LINES: &[u8] = include_bytes!("s2/lines.s2");
     const VARIED: &[u8] = include_bytes!("s2/varied.s2");
     const NOISE: &[u8] = include_bytes!("s2/noise.s2");
-    const MOST: usize = 2 << 20;
+    const MAX_BYTES: usize = 2 << 20;
 
     pub(crate) const LINE: &str = "document:plan#viewer@user:tom";
 
@@ -123,7 +123,7 @@ pub(crate) mod tests {
         for (stream, expected) in
             [(SHORT, LINE.as_bytes()), (LINES, &lines()), (VARIED, varied.as_bytes()), (NOISE, &noise), (&[], &[])]
         {
-            assert!(decompress(stream, MOST).expect("readable") == expected, "{} bytes", expected.len());
+            assert!(decompress(stream, MAX_BYTES).expect("readable") == expected, "{} bytes", expected.len());
         }
     }
 
@@ -132,18 +132,18 @@ pub(crate) mod tests {
         let padding = [0xfe, 2, 0, 0, 9, 9];
         let identifier = b"\xff\x06\x00\x00sNaPpY";
         let stream = [identifier, &SHORT[10..], &padding, identifier, &SHORT[10..]].concat();
-        assert_eq!(decompress(&stream, MOST).expect("readable"), LINE.repeat(2).into_bytes());
+        assert_eq!(decompress(&stream, MAX_BYTES).expect("readable"), LINE.repeat(2).into_bytes());
     }
 
     #[test]
     fn what_is_too_much_is_refused_before_there_is_memory_for_it() {
         let exactly = lines().len();
         assert!(decompress(LINES, exactly).is_ok());
-        assert_eq!(decompress(LINES, exactly - 1), Err(S2Error::TooLarge { most: exactly - 1 }));
+        assert_eq!(decompress(LINES, exactly - 1), Err(S2Error::TooLarge { max_bytes: exactly - 1 }));
         // A block that claims to contain 4 GiB.
         let boastful = [&SHORT[..10], &[0, 9, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]].concat();
-        assert_eq!(decompress(&boastful, MOST), Err(S2Error::TooLarge { most: MOST }));
-        assert_eq!(decompress(SHORT, 3), Err(S2Error::TooLarge { most: 3 }));
+        assert_eq!(decompress(&boastful, MAX_BYTES), Err(S2Error::TooLarge { max_bytes: MAX_BYTES }));
+        assert_eq!(decompress(SHORT, 3), Err(S2Error::TooLarge { max_bytes: 3 }));
     }
 
     #[test]
@@ -153,7 +153,7 @@ pub(crate) mod tests {
         let mut unknown = SHORT.to_vec();
         unknown[10] = 2;
         for stream in [&SHORT[10..], b"document:plan", &SHORT[..20], &SHORT[..12], &turned, &unknown] {
-            assert!(matches!(decompress(stream, MOST), Err(S2Error::Damaged(_))), "{stream:?}");
+            assert!(matches!(decompress(stream, MAX_BYTES), Err(S2Error::Damaged(_))), "{stream:?}");
         }
     }
 

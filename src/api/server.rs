@@ -1,14 +1,11 @@
 //! The public servers: one listener for all gRPC services, and one each for the JSON gateway and the console, from the
 //! first connection to the end of the last.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
 use futures::TryStreamExt as _;
-use http::{Request, Response};
 use quorate_audit::AuditLog;
 use quorate_core::model::limits;
 use quorate_gate::authzen::PublicAddress;
@@ -34,15 +31,13 @@ use quorate_wire::quorate::v1::store_service_server::StoreServiceServer;
 use quorate_wire::quorate::v1::suspension_service_server::SuspensionServiceServer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
-use tonic::server::NamedService as _;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
-use tower::{Layer, Service};
+use tower::Layer as _;
 
 use crate::admin::{
     Backup, Cluster, Connectors, Consistency, Edge, History, Keys, SchemaHistory, SchemaPlanning, Shadows, Stores,
@@ -55,12 +50,12 @@ use crate::authzed::{Experimental, Permissions, Schema, Watch};
 use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
 use crate::issuer_wait::IssuerWait;
-use crate::methods::Method;
-use crate::middleware::{AnswerFuture, MiddlewareLayer, WithMiddleware, boxed};
+use crate::middleware::{MiddlewareLayer, WithMiddleware};
 use crate::middleware_stack::{ServerMiddleware, ServiceMiddleware};
 use crate::openfga::Openfga;
 use crate::quotas::{Quotas, RequestLimits};
 use crate::response::ResponseMeta;
+use crate::shortcut::{CheckServices, Shortcut};
 use crate::store_selector::{LanguageLookup, languages};
 use crate::{console, gateway, http1, monitoring};
 
@@ -101,6 +96,13 @@ pub struct ApiServices {
     /// The audit log, if there is one.
     pub audit: Option<Arc<AuditLog>>,
 }
+
+/// A service with its key check.
+pub(crate) type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
+/// The service of relationships and checks.
+pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
+/// The service of OpenFGA's clients.
+pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
 
 /// The routes of a server, the way to find the languages of its stores, and the shortcut for the busiest routes.
 type Served = (Routes, LanguageLookup, Shortcut<Guarded<PermissionsServer>, Guarded<OpenfgaServer>>);
@@ -180,7 +182,11 @@ pub(crate) async fn serve_routes(
     let reporting = report_health(reporter.clone(), api.services.readiness(), shutdown.clone());
     let meta = ResponseMeta::new(Arc::clone(&api.cluster));
     let recorder = Recorder::new(api.audit.clone(), Arc::clone(&api.cluster));
-    let key = RequireKey::new(keyring, Quotas::new(limits).with_door(api.services.admission_control()), recorder);
+    let key = RequireKey::new(
+        keyring,
+        Quotas::new(limits).with_admission_control(api.services.admission_control()),
+        recorder,
+    );
     let outer = ServerMiddleware { connection: ConnectionAuth::by_key(key.clone()), meta };
     let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
     let gateway = async {
@@ -337,15 +343,15 @@ fn openfga(services: &Arc<Services>, key: &RequireKey) -> Guarded<OpenfgaServer>
     guarded(openfga, key, limits::MESSAGE_BYTES)
 }
 
-/// Wraps `service` so that it also accepts the compression of AuthZed's clients. `most` is the maximum size of a
+/// Wraps `service` so that it also accepts the compression of AuthZed's clients. `max_bytes` is the maximum size of a
 /// message in bytes.
-fn accepting_s2<S>(service: S, most: usize) -> WithMiddleware<Decompression, S> {
-    MiddlewareLayer(Decompression { most }).layer(service)
+fn accepting_s2<S>(service: S, max_bytes: usize) -> WithMiddleware<Decompression, S> {
+    MiddlewareLayer(Decompression { max_bytes }).layer(service)
 }
 
-/// Wraps `service` so that it needs a key. `most` is the maximum size of a message in bytes.
-fn guarded<S>(service: S, key: &RequireKey, most: usize) -> Guarded<S> {
-    MiddlewareLayer(ServiceMiddleware { key: key.clone(), decompression: Decompression { most } }).layer(service)
+/// Wraps `service` so that it needs a key. `max_bytes` is the maximum size of a message in bytes.
+fn guarded<S>(service: S, key: &RequireKey, max_bytes: usize) -> Guarded<S> {
+    MiddlewareLayer(ServiceMiddleware { key: key.clone(), decompression: Decompression { max_bytes } }).layer(service)
 }
 
 /// Serves the result of `router`, if there is a listener.
@@ -404,103 +410,4 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.StoreService")
         .with_service_name("quorate.v1.ConnectorService")
         .with_service_name("grpc.health.v1.Health")
-}
-
-// A shortcut to the services that answer checks, which get most calls: that of SpiceDB's clients, and that of
-// OpenFGA's. The router would wrap the bodies of the request and of the answer twice more, copy the service for each
-// call, and search for it by the path.
-
-/// A service with its key check.
-pub(crate) type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
-/// The service of relationships and checks.
-pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
-/// The service of OpenFGA's clients.
-pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
-
-/// The services that get most calls.
-#[derive(Clone)]
-pub(crate) struct CheckServices<P, O> {
-    pub(crate) permissions: P,
-    pub(crate) openfga: O,
-}
-
-/// A layer that passes the known calls of the busiest services to them, and all other calls to the router. Without
-/// services, the router gets all calls.
-#[derive(Clone)]
-pub(crate) struct Shortcut<P, O>(pub(super) Option<CheckServices<P, O>>);
-
-impl<P: Clone, O: Clone, S> Layer<S> for Shortcut<P, O> {
-    type Service = WithShortcut<P, O, S>;
-
-    fn layer(&self, router: S) -> Self::Service {
-        WithShortcut { busiest: self.0.clone(), router }
-    }
-}
-
-/// A router behind a [`Shortcut`].
-#[derive(Clone)]
-pub(crate) struct WithShortcut<P, O, S> {
-    busiest: Option<CheckServices<P, O>>,
-    router: S,
-}
-
-impl<P, O, S> Service<Request<Body>> for WithShortcut<P, O, S>
-where
-    P: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>>,
-    O: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>>,
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = AnswerFuture<Infallible>;
-
-    /// Services of gRPC are always ready.
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.router.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let method = Method::from_request(&mut request);
-        match (&mut self.busiest, method.map(|method| method.service)) {
-            (Some(busiest), Some(PermissionsServer::NAME)) => busiest.permissions.call(request),
-            (Some(busiest), Some(OpenfgaServer::NAME)) => busiest.openfga.call(request),
-            _ => boxed(self.router.call(request)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A service whose answers have this status.
-    fn answering(
-        status: u16,
-    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = AnswerFuture<Infallible>> + Clone
-    {
-        tower::service_fn(move |_: Request<Body>| -> AnswerFuture<Infallible> {
-            let answer = Response::builder().status(status).body(Body::empty()).expect("valid");
-            Box::pin(std::future::ready(Ok(answer)))
-        })
-    }
-
-    #[tokio::test]
-    async fn only_known_calls_of_the_busiest_services_pass_by_the_router() {
-        for (path, expected) in [
-            ("/authzed.api.v1.PermissionsService/CheckPermission", 201_u16),
-            ("/authzed.api.v1.PermissionsService/Unknown", 203),
-            ("/authzed.api.v1.PermissionsService/", 203),
-            ("/authzed.api.v1.SchemaService/ReadSchema", 203),
-            ("/openfga.v1.OpenFGAService/Check", 202),
-            ("/openfga.v1.OpenFGAService/Unknown", 203),
-        ] {
-            let request = || Request::builder().uri(path).body(Body::empty()).expect("valid");
-            let busiest = CheckServices { permissions: answering(201), openfga: answering(202) };
-            for (layer, expected) in [(Shortcut(Some(busiest)), expected), (Shortcut(None), 203)] {
-                let answer = layer.layer(answering(203)).call(request()).await;
-                assert_eq!(answer.unwrap_or_else(|never| match never {}).status().as_u16(), expected, "{path}");
-            }
-        }
-    }
 }

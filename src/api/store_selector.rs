@@ -53,18 +53,18 @@ pub(crate) struct StoreSelector {
 }
 
 impl StoreSelector {
-    pub(crate) fn of(metadata: &MetadataMap, extensions: &Extensions) -> Self {
-        Self::of_called(metadata, extensions.get::<CallInfo>())
+    pub(crate) fn from_request(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        Self::from_call_info(metadata, extensions.get::<CallInfo>())
     }
 
-    /// Like [`Self::of`], with the admitted call. Without one, no store is found.
-    pub(crate) fn of_called(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
+    /// Like [`Self::from_request`], with the admitted call. Without one, no store is found.
+    pub(crate) fn from_call_info(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
         Self {
             is_admitted: called.is_some(),
             named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
             bound: called.and_then(|called| called.bound.clone()),
             rates: called.and_then(|called| called.rates.clone()),
-            version: of_question(metadata, called.and_then(|called| called.method)),
+            version: question_version(metadata, called.and_then(|called| called.method)),
         }
     }
 
@@ -88,7 +88,7 @@ impl StoreSelector {
         if let Self { named: Ok(None), bound: None, .. } = self {
             return Ok(StoreRecord::of_default());
         }
-        let found = look(services, call.deadline, self.named?, self.bound.as_deref()).await?;
+        let found = look_up(services, call.deadline, self.named?, self.bound.as_deref()).await?;
         note_store(found.ulid);
         METRICS.store_calls.count(found.ulid);
         if let Some(rates) = self.rates.filter(|_| found.id != StoreId::DEFAULT) {
@@ -100,12 +100,13 @@ impl StoreSelector {
     /// Finds the schema language and the id of the request's store. Does not count the request, because a call follows.
     pub(crate) async fn language(self, services: Arc<Services>) -> Result<(Language, StoreUlid), Error> {
         let deadline = Instant::now() + services.request_timeout();
-        let StoreRecord { language, ulid, .. } = look(&services, deadline, self.named?, self.bound.as_deref()).await?;
+        let StoreRecord { language, ulid, .. } =
+            look_up(&services, deadline, self.named?, self.bound.as_deref()).await?;
         Ok((language, ulid))
     }
 }
 
-async fn look(
+async fn look_up(
     services: &Services,
     deadline: Instant,
     named: Option<StoreRef>,
@@ -114,12 +115,12 @@ async fn look(
     match (named, bound) {
         (None, None) => Ok(StoreRecord::of_default()),
         (Some(named), None) => services.stores.find_store(&named, deadline).await,
-        (named, Some(bound)) => within(services, deadline, named, bound).await,
+        (named, Some(bound)) => look_up_among(services, deadline, named, bound).await,
     }
 }
 
 /// The named store, if it is one of `bound`.
-async fn within(
+async fn look_up_among(
     services: &Services,
     deadline: Instant,
     named: Option<StoreRef>,
@@ -152,7 +153,7 @@ fn named(metadata: &MetadataMap) -> Result<Option<StoreRef>, Error> {
 }
 
 /// The schema version in a request. Only questions may name one.
-fn of_question(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
+fn question_version(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
     method.map_or(Ok(()), |method| refuse_contextual_tuples(metadata, method)).and_then(|()| version(metadata, method))
 }
 
@@ -188,7 +189,7 @@ mod tests {
         let bound = bound.map(|stores| stores.iter().map(|store| store.parse().expect("valid")).collect());
         let mut extensions = Extensions::new();
         extensions.insert(CallInfo { bound, ..CallInfo::unlimited() });
-        StoreSelector::of(&metadata, &extensions)
+        StoreSelector::from_request(&metadata, &extensions)
     }
 
     #[tokio::test]

@@ -14,10 +14,10 @@ use crate::relationships::{to_permission, to_resource, to_resource_like, to_subj
 /// Reads the context of a request. Refuses one that is too large.
 pub fn to_request_context(context: Option<&Struct>) -> Result<CaveatContext, Error> {
     let bytes = context.map_or(0, Struct::encoded_len);
-    let most = limits::REQUEST_CONTEXT_BYTES;
-    if bytes > most {
+    let max_bytes = limits::REQUEST_CONTEXT_BYTES;
+    if bytes > max_bytes {
         let message =
-            format!("the context has {bytes} bytes, but the limit is {most}; omit values that no caveat uses");
+            format!("the context has {bytes} bytes, but the limit is {max_bytes}; omit values that no caveat uses");
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
     to_context(context)

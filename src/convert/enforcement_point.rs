@@ -1,5 +1,5 @@
 //! A digest with which a node and an edge find out whether they have the same relationships. The bytes are part of the
-//! protocol, since both sides may have different versions.
+//! protocol, since both sides may have different versions. Also the messages of the questions that enforcement points answer.
 
 use quorate_core::model::{CaveatUse, Error, Language, RelationName, Tuple, TupleKey, TypeName};
 use quorate_core::schema::Question;

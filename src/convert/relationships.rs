@@ -129,12 +129,12 @@ fn to_caveat(key: &TupleKey, caveat: wire::ContextualizedCaveat) -> Result<Cavea
         return Err(invalid("optional_caveat.caveat_name is empty; name the caveat, or leave optional_caveat out"));
     }
     let bytes = caveat.encoded_len();
-    let most = limits::RELATIONSHIP_CONTEXT_BYTES;
-    if bytes > most {
-        let message = format!("the caveat of `{key}` has {bytes} bytes with its context; the limit is {most}");
+    let max_bytes = limits::RELATIONSHIP_CONTEXT_BYTES;
+    if bytes > max_bytes {
+        let message = format!("the caveat of `{key}` has {bytes} bytes with its context; the limit is {max_bytes}");
         return Err(Error::new(ErrorCode::RelationshipContextTooLarge, message)
             .with("relationship", key)
-            .with("max_allowed_size", most)
+            .with("max_allowed_size", max_bytes)
             .with("context_size", bytes));
     }
     // An object without fields means the same as no object.

@@ -1,4 +1,5 @@
-//! The zookie: an opaque token that names one index of one cluster's log. This file is its only codec.
+//! The zookie: an opaque token that names one index of one cluster's log. This file is its only codec. It also
+//! recognizes the tokens of SpiceDB, to tell them from zookies and from noise.
 //!
 //! ```text
 //! version 1 (u8) | lineage (u64) | shard (u16) | index (u64) | crc32c of what precedes (u32)      all big-endian

@@ -8,7 +8,7 @@ import urllib.error
 import urllib.request
 
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 
 class Browser:
@@ -55,7 +55,7 @@ class Browser:
                 return int(line.rsplit("on port ", 1)[1].strip().rstrip("."))
         raise RuntimeError("chromedriver did not start")
 
-    def _send(self, method, path, body=None, timeout=PATIENCE):
+    def _send(self, method, path, body=None, timeout=TIMEOUT):
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.base + path, data, {"content-type": "application/json"}, method=method)
         try:
@@ -110,10 +110,10 @@ class Browser:
     def text(self, selector="body"):
         return self.run("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
 
-    def sees(self, text, selector="body", patience=PATIENCE):
+    def sees(self, text, selector="body", timeout=TIMEOUT):
         """Waits until the text is shown."""
         try:
-            return wait(f"{text!r}", lambda: text in self.text(selector), patience)
+            return wait(f"{text!r}", lambda: text in self.text(selector), timeout)
         except TimeoutError as error:
             raise AssertionError(f"{error}; shown is: {self.text(selector)[:2000]}") from None
 
@@ -155,13 +155,13 @@ class Browser:
             self.process.wait(10)
 
 
-def wait(what, condition, patience=PATIENCE):
+def wait(what, condition, timeout=TIMEOUT):
     """What the condition gives, once it gives something."""
-    end = time.monotonic() + patience
+    end = time.monotonic() + timeout
     while True:
         found = condition()
         if found:
             return found
         if time.monotonic() > end:
-            raise TimeoutError(f"waited {patience:.0f} s for {what}")
+            raise TimeoutError(f"waited {timeout:.0f} s for {what}")
         time.sleep(0.05)

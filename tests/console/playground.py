@@ -1,4 +1,4 @@
-"""Steps for the playground: judging while typing, the live schema, files, links, and both sizes."""
+"""Steps for the playground: validation while typing, the live schema, files, links, and both sizes."""
 
 import os
 import random
@@ -25,7 +25,7 @@ def enter(browser: Browser, part: str, text: str) -> None:
     browser.command("Input.insertText", {"text": text})
 
 
-def judged(browser: Browser, expected: str) -> None:
+def validated(browser: Browser, expected: str) -> None:
     """Waits for this verdict about the newest text."""
 
     def is_shown() -> bool:
@@ -44,7 +44,7 @@ def begin(browser: Browser) -> None:
     go(browser, "explain")
     browser.run("sessionStorage.removeItem('quorate-playground')")
     go(browser, "playground")
-    judged(browser, "All 3 assertions hold")
+    validated(browser, "All 3 assertions hold")
 
 
 def choose(browser: Browser, button: str, files: dict[str, bytes]) -> None:
@@ -71,22 +71,22 @@ def mistakes_are_marked_in_their_lines(browser: Browser) -> None:
     begin(browser)
     schema, relationships = value(browser, "schema"), value(browser, "relationships")
     enter(browser, "schema", schema.replace("owner: user", "owner: usr"))
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     assert texts(browser, ".copy > .bad:nth-child(9) mark") == ["usr"]
     browser.sees("object definition usr not found", "#play-schema-findings")
 
     enter(browser, "schema", "\n" + schema.replace("->viewer", "->veiwer"))
-    judged(browser, "1 problem, 1 warning")
+    validated(browser, "1 problem, 1 warning")
     assert texts(browser, ".copy > .warn:nth-child(11) mark") == ["parent->veiwer"]
     assert texts(browser, "#play-assertions-findings li") == ["line 4: document:plan#view@user:emil: expected allowed, found denied"]
     picture(browser, "playground-1280-light")
 
     enter(browser, "schema", schema.replace("owner: user", "owner: user | user with expiration"))
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     browser.sees("needs the line use expiration", "#play-schema-findings")
     enter(browser, "schema", "use expiration\n" + value(browser, "schema"))
     enter(browser, "relationships", f"{relationships}\n\ndocument:plan#owner@user:eva[expiration:2020-01-01T00:00:00Z]")
-    judged(browser, "All 3 assertions hold, 1 warning")
+    validated(browser, "All 3 assertions hold, 1 warning")
     assert texts(browser, "#play-relationships-findings b") == ["Warning, line 5: "]
 
 
@@ -94,12 +94,12 @@ def the_live_schema_goes_back_as_a_file_with_its_commands(browser: Browser) -> N
     begin(browser)
     before, live = value(browser, "schema"), quorate("schema", "read")["schema"]
     browser.click("#play-live")
-    judged(browser, "Valid, without assertions")
+    validated(browser, "Valid, without assertions")
     assert value(browser, "schema") == live
     enter(browser, "schema", f"{live}\ndefinition robot {{ relation owner: user }}")
     enter(browser, "relationships", "robot:r2#owner@user:ada")
     enter(browser, "assertions", "assertions:\n  assertTrue: ['robot:r2#owner@user:ada']")
-    judged(browser, "The assertion holds")
+    validated(browser, "The assertion holds")
     saved(browser, "save", "playground.yaml")
     saved(browser, "save-schema", "schema.zed")
     commands = [line.split()[1:] for line in browser.text(".commands").splitlines() if not line.startswith("#")]
@@ -111,7 +111,7 @@ def the_live_schema_goes_back_as_a_file_with_its_commands(browser: Browser) -> N
     quorate("schema", "shadow", "stop")
     quorate("schema", "write", "-", stdin=live)
     browser.click("#play-undo")
-    judged(browser, "All 3 assertions hold")
+    validated(browser, "All 3 assertions hold")
     assert value(browser, "schema") == before
 
 
@@ -123,30 +123,30 @@ def files_of_both_languages_open_and_save(browser: Browser) -> None:
         "# Größe\r\nassertions:\r\n  assertTrue:\r\n    - page:b#viewer@user:u\r\nvalidation: {}\r\n"
     )
     choose(browser, "open", {"pages.yaml": folded.encode("utf-16")})
-    judged(browser, "The assertion holds")
+    validated(browser, "The assertion holds")
     assert value(browser, "relationships") == "page:a#viewer@user:u\npage:b#viewer@user:u"
     assert value(browser, "assertions").startswith("# Größe\nassertions:")
     assert quorate("validate", saved(browser, "save", "pages.yaml"))["assertions"] == 1
 
     tests = "tests:\n  - check:\n      - {user: 'user:a', object: 'shop:s', assertions: {owner: true}}\n"
     choose(browser, "open", {"shop.fga.yaml": f"model_file: ../model.fga\ntuple_file: t.csv\n{tests}".encode(), "model.fga": MODEL.encode()})
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     browser.sees('"t.csv": it is not among the files', "#play-relationships-findings")
     assert value(browser, "schema") == MODEL
     choose(browser, "add", {"t.csv": b"user,relation,object\nuser:a,boss,shop:s\n"})
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     assert texts(browser, "#play-file-0-findings b") == ["line 2: "]
     enter(browser, "file-0", "user,relation,object\nuser:a,owner,shop:s\n")
-    judged(browser, "The assertion holds")
+    validated(browser, "The assertion holds")
 
     inline = "".join(f"  {line}\n" for line in MODEL.splitlines())
     tuples = "tuples:\n  - {user: 'user:a', relation: owner, object: 'shop:s'}\n"
     choose(browser, "open", {"whole.fga.yaml": f"name: shop\nmodel: |\n{inline}{tuples}{tests}".encode()})
-    judged(browser, "The assertion holds")
+    validated(browser, "The assertion holds")
     assert quorate("validate", saved(browser, "save", "whole.fga.yaml"))["checks"] == 1
 
     choose(browser, "open", {"user.zed": b"definition user { relation boss: usr }", "root.zed": b'use import\nimport "parts/user.zed"'})
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     assert texts(browser, ".pane:has(#play-file-0) mark") == ["usr"]
     choose(browser, "open", {"old.yaml": b"schema: gr\xf6\xdfe"})
     browser.sees("old.yaml is not text in UTF-8", ".said")
@@ -156,7 +156,7 @@ def a_link_holds_the_text_and_a_reload_keeps_it(browser: Browser) -> None:
     begin(browser)
     schema = "// Größe ✓\n" + value(browser, "schema")
     enter(browser, "schema", schema)
-    judged(browser, "All 3 assertions hold")
+    validated(browser, "All 3 assertions hold")
     browser.click("#play-link")
     browser.sees("and no key", ".said")
     link = browser.run("return location.hash")
@@ -172,7 +172,7 @@ def a_link_holds_the_text_and_a_reload_keeps_it(browser: Browser) -> None:
 
     long = f"// {random.Random(1).randbytes(9000).hex()}\n{schema}"
     enter(browser, "schema", long)
-    judged(browser, "All 3 assertions hold")
+    validated(browser, "All 3 assertions hold")
     browser.click("#play-link")
     browser.sees("A link holds 8 KiB", ".said")
     assert "text=" not in browser.run("return location.hash"), "an older text must not be sent by mistake"
@@ -185,12 +185,12 @@ def markup_stays_text_in_the_playground(browser: Browser) -> None:
     for part in PARTS:
         before = value(browser, part)
         enter(browser, part, f"{before}\n{MARKUP}")
-        judged(browser, "1 problem; no assertion was checked")
+        validated(browser, "1 problem; no assertion was checked")
         assert MARKUP in texts(browser, f".pane:has(#play-{part}) .copy > div"), part
         enter(browser, part, before)
     name = "<img src=x onerror=pwned=1>;id.zed"
     choose(browser, "open", {"a.yaml": f"schemaFile: '{name}'".encode(), name: b"definition user {}", f"<b>{name}": b""})
-    judged(browser, "Valid, without assertions")
+    validated(browser, "Valid, without assertions")
     assert "quorate schema write schema.zed" in browser.text(".commands") and "<" not in browser.text(".commands")
     assert not browser.has(".playground img") and browser.run("return window.pwned ?? null") is None
 
@@ -199,11 +199,11 @@ def the_playground_needs_no_mouse(browser: Browser) -> None:
     begin(browser)
     browser.run("document.getElementById('play-link').focus()")
     browser.press(TAB + TAB + END + ENTER + "oops")
-    judged(browser, "1 problem; no assertion was checked")
+    validated(browser, "1 problem; no assertion was checked")
     browser.press(TAB)
     assert browser.run("return document.activeElement.closest('ul').id") == "play-relationships-findings"
     browser.press(ENTER + BACKSPACE)
-    judged(browser, "All 3 assertions hold")
+    validated(browser, "All 3 assertions hold")
 
 
 def the_playground_stands_still_on_a_telephone(browser: Browser) -> None:
@@ -213,7 +213,7 @@ def the_playground_stands_still_on_a_telephone(browser: Browser) -> None:
         begin(browser)
         before = browser.run(places)
         enter(browser, "schema", value(browser, "schema").replace("->viewer", "->veiwer // " + "a long line " * 20) + "\n" * 20)
-        judged(browser, "1 problem, 1 warning")
+        validated(browser, "1 problem, 1 warning")
         assert browser.run(places) == before
         assert browser.run("return document.documentElement.scrollWidth") <= 390
         heights = browser.run("const field = document.getElementById('play-schema'); return [field.scrollHeight, field.previousSibling.offsetHeight]")

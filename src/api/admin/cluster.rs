@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::deadline::deadline;
-use crate::problems::{Observer, find_problems, of_sources};
+use crate::problems::{Observer, find_problems, source_problems};
 use crate::to_status;
 
 /// The maximum number of peers in a join request.
@@ -30,7 +30,7 @@ const MAX_PEERS: usize = 100;
 const CHANGE: Duration = Duration::from_secs(30);
 
 /// Time limit for the report of each other member in an overview.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(1);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves administration.
 pub(crate) struct Cluster {
@@ -89,9 +89,9 @@ impl ClusterService for Cluster {
         request: Request<wire::OverviewRequest>,
     ) -> Result<Response<wire::OverviewResponse>, Status> {
         let mut asked = from_status(self.admin.status().await.map_err(to_status)?);
-        let mut members: Vec<_> = self.admin.ask_members(MEMBER_PATIENCE).await.into_iter().map(from_report).collect();
+        let mut members: Vec<_> = self.admin.ask_members(MEMBER_TIMEOUT).await.into_iter().map(from_report).collect();
         let mut problems = find_problems(&asked, &members, Observer::Node);
-        problems.extend(of_sources(&self.admin.source_summary()));
+        problems.extend(source_problems(&self.admin.source_summary()));
         if !request.get_ref().with_last_hour {
             for status in members.iter_mut().filter_map(|member| member.status.as_mut()).chain([&mut asked]) {
                 status.last_hour.clear();

@@ -6,7 +6,7 @@ use quorate_validation::{Counts, Report, Sections, SentFiles, ValidationProblem}
 use quorate_wire::quorate::v1 as wire;
 use tonic::{Request, Response, Status};
 
-use crate::authzed::of_cluster;
+use crate::authzed::cluster_call;
 use crate::to_status;
 
 /// The maximum number of characters in a message, which may list all members of a relation.
@@ -17,7 +17,7 @@ pub(super) async fn validate(
     request: Request<wire::ValidateFilesRequest>,
 ) -> Result<Response<wire::ValidateFilesResponse>, Status> {
     // No store is read, so it works without a majority too.
-    let call = of_cluster(services, &request);
+    let call = cluster_call(services, &request);
     let wire::ValidateFilesRequest { files, split } = request.into_inner();
     let files = SentFiles(files.into_iter().map(|file| (file.name, file.text)).collect());
     let answer = if split {

@@ -10,7 +10,7 @@ use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
 use tonic::{Request, Response, Status};
 
-use crate::authzed::of_cluster;
+use crate::authzed::cluster_call;
 use crate::store_selector::StoreSelector;
 use crate::to_status;
 
@@ -31,8 +31,8 @@ impl StoreService for Stores {
         &self,
         request: Request<wire::GetStoreRequest>,
     ) -> Result<Response<wire::GetStoreResponse>, Status> {
-        let asked = StoreSelector::of(request.metadata(), request.extensions());
-        let call = of_cluster(&self.services, &request);
+        let asked = StoreSelector::from_request(request.metadata(), request.extensions());
+        let call = cluster_call(&self.services, &request);
         let store = asked.find(&self.services, call).await.map_err(to_status)?;
         Ok(Response::new(wire::GetStoreResponse { store: Some(from_store(store)) }))
     }
@@ -41,7 +41,7 @@ impl StoreService for Stores {
         &self,
         request: Request<wire::ListStoresRequest>,
     ) -> Result<Response<wire::ListStoresResponse>, Status> {
-        let call = of_cluster(&self.services, &request);
+        let call = cluster_call(&self.services, &request);
         let wire::ListStoresRequest { after, limit } = request.into_inner();
         let after = if after.is_empty() { None } else { Some(to_name(&after).map_err(to_status)?) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -55,7 +55,7 @@ impl StoreService for Stores {
         &self,
         request: Request<wire::CreateStoreRequest>,
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
-        let call = of_cluster(&self.services, &request);
+        let call = cluster_call(&self.services, &request);
         let wire::CreateStoreRequest { name, language } = request.into_inner();
         let name = to_name(&name).map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
@@ -72,7 +72,7 @@ impl StoreService for Stores {
         &self,
         request: Request<wire::DeleteStoreRequest>,
     ) -> Result<Response<wire::DeleteStoreResponse>, Status> {
-        let call = of_cluster(&self.services, &request);
+        let call = cluster_call(&self.services, &request);
         let called: StoreRef = request.into_inner().store.parse().map_err(|error| to_status(Error::from(error)))?;
         note_what(|| AdminRequest::DeleteStore { store: called.to_string() });
         let (store, zookie) = self.services.stores.delete_store(call, &called).await.map_err(to_status)?;

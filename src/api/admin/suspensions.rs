@@ -14,7 +14,7 @@ use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary::TruncatedList;
-use crate::authzed::{call, of_cluster};
+use crate::authzed::{call, cluster_call};
 use crate::call_info::CallInfo;
 use crate::headers::awaits;
 use crate::key_binding::binding;
@@ -37,7 +37,7 @@ impl Suspensions {
             false => call(&self.services, request).await,
             true if is_bound(request) => Err(to_status(Error::new(ErrorCode::ScopeMissing, BOUND))),
             // OpenFGA's rules accept the names of both languages.
-            true => Ok(Call { language: Language::Openfga, ..of_cluster(&self.services, request) }),
+            true => Ok(Call { language: Language::Openfga, ..cluster_call(&self.services, request) }),
         }
     }
 }

@@ -3,7 +3,8 @@
 //! A client of gRPC's C library (Python, C++, Ruby, PHP) with the target `ipv4:10.0.0.1:50051,10.0.0.2:50051` sends the
 //! list as the `:authority` of its requests. That is not a valid authority, so the HTTP library would reset each
 //! request before the server sees it. The server does not use the authority, so this module replaces the characters in
-//! the incoming bytes that make the list invalid, without changing any length.
+//! the incoming bytes that make the list invalid, without changing any length. This file has the stream and the search
+//! in a block of headers; `frames.rs` finds the blocks.
 //!
 //! Must not reject anything: unknown data passes unchanged, and the HTTP library reports its errors.
 
@@ -191,9 +192,9 @@ impl HeaderState {
 
 /// Begins a number whose first part is in the last `bits` of a byte.
 fn begin(of: Number, byte: u8, bits: u32) -> HeaderState {
-    let most = (1_u8 << bits) - 1;
-    let value = usize::from(byte & most);
-    if byte & most == most { HeaderState::Number(of, value, 0) } else { after(of, value) }
+    let max_prefix = (1_u8 << bits) - 1;
+    let value = usize::from(byte & max_prefix);
+    if byte & max_prefix == max_prefix { HeaderState::Number(of, value, 0) } else { after(of, value) }
 }
 
 /// The next element after a number.

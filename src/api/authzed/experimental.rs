@@ -50,22 +50,22 @@ impl Experimental {
 }
 
 /// The same message under its other name.
-fn twin<A: Message, B: Message + Default>(message: &A) -> Result<B, Status> {
+fn transcode<A: Message, B: Message + Default>(message: &A) -> Result<B, Status> {
     B::decode(message.encode_to_vec().as_slice()).map_err(|error| {
         to_status(Error::new(ErrorCode::Internal, format!("a message and its earlier name differ: {error}")))
     })
 }
 
 /// The same request under its other name, with its metadata.
-fn twin_request<A: Message, B: Message + Default>(request: Request<A>) -> Result<Request<B>, Status> {
+fn transcode_request<A: Message, B: Message + Default>(request: Request<A>) -> Result<Request<B>, Status> {
     let (metadata, extensions, message) = request.into_parts();
-    Ok(Request::from_parts(metadata, extensions, twin(&message)?))
+    Ok(Request::from_parts(metadata, extensions, transcode(&message)?))
 }
 
 /// The same response under its other name.
-fn twin_response<A: Message, B: Message + Default>(response: Response<A>) -> Result<Response<B>, Status> {
+fn transcode_response<A: Message, B: Message + Default>(response: Response<A>) -> Result<Response<B>, Status> {
     let (metadata, message, extensions) = response.into_parts();
-    Ok(Response::from_parts(metadata, twin(&message)?, extensions))
+    Ok(Response::from_parts(metadata, transcode(&message)?, extensions))
 }
 
 #[tonic::async_trait]
@@ -75,8 +75,8 @@ impl ExperimentalService for Experimental {
         request: Request<Streaming<BulkImportRelationshipsRequest>>,
     ) -> Result<Response<BulkImportRelationshipsResponse>, Status> {
         let (metadata, extensions, messages) = request.into_parts();
-        let messages = messages.map(|message| twin(&message?));
-        Ok(Response::new(twin(&self.permissions.import(&metadata, &extensions, messages).await?)?))
+        let messages = messages.map(|message| transcode(&message?));
+        Ok(Response::new(transcode(&self.permissions.import(&metadata, &extensions, messages).await?)?))
     }
 
     type BulkExportRelationshipsStream = BoxStream<'static, Result<BulkExportRelationshipsResponse, Status>>;
@@ -85,43 +85,43 @@ impl ExperimentalService for Experimental {
         &self,
         request: Request<BulkExportRelationshipsRequest>,
     ) -> Result<Response<Self::BulkExportRelationshipsStream>, Status> {
-        let pages = self.permissions.export_bulk_relationships(twin_request(request)?).await?;
-        Ok(pages.map(|pages| pages.map(|page| twin(&page?)).boxed()))
+        let pages = self.permissions.export_bulk_relationships(transcode_request(request)?).await?;
+        Ok(pages.map(|pages| pages.map(|page| transcode(&page?)).boxed()))
     }
 
     async fn bulk_check_permission(
         &self,
         request: Request<BulkCheckPermissionRequest>,
     ) -> Result<Response<BulkCheckPermissionResponse>, Status> {
-        twin_response(self.permissions.check_bulk_permissions(twin_request(request)?).await?)
+        transcode_response(self.permissions.check_bulk_permissions(transcode_request(request)?).await?)
     }
 
     async fn experimental_reflect_schema(
         &self,
         request: Request<ExperimentalReflectSchemaRequest>,
     ) -> Result<Response<ExperimentalReflectSchemaResponse>, Status> {
-        twin_response(self.schema.reflect_schema(twin_request(request)?).await?)
+        transcode_response(self.schema.reflect_schema(transcode_request(request)?).await?)
     }
 
     async fn experimental_computable_permissions(
         &self,
         request: Request<ExperimentalComputablePermissionsRequest>,
     ) -> Result<Response<ExperimentalComputablePermissionsResponse>, Status> {
-        twin_response(self.schema.computable_permissions(twin_request(request)?).await?)
+        transcode_response(self.schema.computable_permissions(transcode_request(request)?).await?)
     }
 
     async fn experimental_dependent_relations(
         &self,
         request: Request<ExperimentalDependentRelationsRequest>,
     ) -> Result<Response<ExperimentalDependentRelationsResponse>, Status> {
-        twin_response(self.schema.dependent_relations(twin_request(request)?).await?)
+        transcode_response(self.schema.dependent_relations(transcode_request(request)?).await?)
     }
 
     async fn experimental_diff_schema(
         &self,
         request: Request<ExperimentalDiffSchemaRequest>,
     ) -> Result<Response<ExperimentalDiffSchemaResponse>, Status> {
-        twin_response(self.schema.diff_schema(twin_request(request)?).await?)
+        transcode_response(self.schema.diff_schema(transcode_request(request)?).await?)
     }
 
     async fn experimental_register_relationship_counter(

@@ -21,7 +21,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 pub(super) use watch::Watch;
 
-use super::deadline::{LONGEST_STREAM, deadlines, stream_deadline};
+use super::deadline::{MAX_STREAM_DURATION, deadlines, stream_deadline};
 use super::headers::staleness;
 use super::store_selector::StoreSelector;
 
@@ -30,12 +30,13 @@ pub(super) fn call<'s, T>(
     services: &'s Services,
     request: &Request<T>,
 ) -> impl Future<Output = Result<Call, Status>> + Send + use<'s, T> {
-    StoreSelector::of(request.metadata(), request.extensions()).reach(services, of_cluster(services, request))
+    StoreSelector::from_request(request.metadata(), request.extensions())
+        .reach(services, cluster_call(services, request))
 }
 
 /// Like [`call`], for a call that is not about a store. Anything that it reads or writes in a store is in the default
 /// one.
-pub(super) fn of_cluster<T>(services: &Services, request: &Request<T>) -> Call {
+pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call {
     let metadata = request.metadata();
     let (deadline, stream_deadline) = deadlines(metadata, services.request_timeout());
     Call {
@@ -53,14 +54,14 @@ pub(super) fn of_cluster<T>(services: &Services, request: &Request<T>) -> Call {
 /// limit from the client, the whole call may last as long as data arrives.
 async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Extensions) -> Result<Call, Status> {
     let stream_deadline = stream_deadline(metadata);
-    let end = stream_deadline.unwrap_or_else(|| Instant::now() + LONGEST_STREAM);
+    let end = stream_deadline.unwrap_or_else(|| Instant::now() + MAX_STREAM_DURATION);
     // Finding the store is the first step.
     let deadline = end.min(Instant::now() + services.request_timeout());
     let store = StoreId::DEFAULT;
     let language = Language::Spicedb;
     let staleness = staleness(metadata);
     let call = Call { store, language, deadline, stream_deadline, staleness, version: None, past: Past::default() };
-    let call = StoreSelector::of(metadata, extensions).reach(services, call).await?;
+    let call = StoreSelector::from_request(metadata, extensions).reach(services, call).await?;
     Ok(Call { deadline: end, ..call })
 }
 
@@ -86,6 +87,6 @@ mod tests {
         let waited = node.waited_until.lock().expect("this node may lack the entry that created it");
         assert!(waited <= Instant::now() + services.request_timeout());
         let call = long_call(&services, &MetadataMap::new(), &extensions).await.expect("it is always there");
-        assert!(call.deadline > Instant::now() + LONGEST_STREAM / 2);
+        assert!(call.deadline > Instant::now() + MAX_STREAM_DURATION / 2);
     }
 }

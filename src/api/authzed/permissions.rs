@@ -27,7 +27,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{call, convert, long_call};
 use crate::audit::summary;
 use crate::call_info::CallInfo;
-use crate::headers::{answer, awaits, contextual_tuples, idempotency_key, refuse_await, refuse_key, respond};
+use crate::headers::{
+    answer, awaits, contextual_tuples, idempotency_key, refuse_await, refuse_idempotency_key, respond,
+};
 use crate::key_binding::{binding, redact_tree, require_checks};
 use crate::to_status;
 
@@ -54,7 +56,7 @@ impl Permissions {
         extensions: &Extensions,
         messages: impl Stream<Item = Result<ImportBulkRelationshipsRequest, Status>> + Send,
     ) -> Result<ImportBulkRelationshipsResponse, Status> {
-        refuse_key(metadata)?;
+        refuse_idempotency_key(metadata)?;
         refuse_await(metadata)?;
         let call = long_call(&self.services, metadata, extensions).await?;
         let mut seen = summary::TruncatedList::default();
@@ -90,7 +92,7 @@ impl PermissionsService for Permissions {
         let answer = self.services.tuples.read_tuples(call, read).await.map_err(to_status)?;
         let zookie = answer.zookie;
         let rows = answer.pages;
-        Ok(respond(one_by_one(rows, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
+        Ok(respond(flatten_batches(rows, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
     }
 
     async fn write_relationships(
@@ -190,7 +192,7 @@ impl PermissionsService for Permissions {
         let answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(to_status)?;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
-        let results = one_by_one(found, move |found| convert::from_lookup_resources(&zookie, found));
+        let results = flatten_batches(found, move |found| convert::from_lookup_resources(&zookie, found));
         Ok(respond(results, answer.raised.as_ref()))
     }
 
@@ -209,7 +211,7 @@ impl PermissionsService for Permissions {
         let answer = self.services.lookups.lookup_subjects(call, lookup).await.map_err(to_status)?;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
-        let results = one_by_one(found, move |found| convert::from_lookup_subjects(&zookie, found));
+        let results = flatten_batches(found, move |found| convert::from_lookup_subjects(&zookie, found));
         Ok(respond(results, answer.raised.as_ref()))
     }
 
@@ -262,7 +264,7 @@ impl PermissionsService for Permissions {
 }
 
 /// Converts a stream of batches to a stream of single messages, each made when it is sent.
-fn one_by_one<T: Send + 'static, M: Send + 'static>(
+fn flatten_batches<T: Send + 'static, M: Send + 'static>(
     batches: mpsc::Receiver<Result<Vec<T>, Error>>,
     to_message: impl Fn(T) -> M + Clone + Send + 'static,
 ) -> BoxStream<'static, Result<M, Status>> {

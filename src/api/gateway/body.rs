@@ -19,9 +19,9 @@ use super::{json, json_limits};
 use crate::quotas::{MemoryBudget, MemoryShare};
 
 /// Time limit for the next piece of a body.
-const PIECE_PATIENCE: Duration = Duration::from_secs(30);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a message from its first piece to its last.
-const MESSAGE_PATIENCE: Duration = Duration::from_secs(60);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The length up to which parsing a text is faster than passing it to another thread.
 const SHORT_BYTES: usize = 16 << 10;
 
@@ -49,7 +49,7 @@ pub(super) async fn one_as(
     parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
 ) -> Result<RequestMessage, Status> {
     let (received, mut share) = whole(body, memory).await?;
-    off_the_network(received.len(), move || {
+    run_blocking_if_long(received.len(), move || {
         let message = parse(message, &received, &mut share)?;
         Ok(RequestMessage { message, _share: share })
     })
@@ -80,7 +80,7 @@ pub(super) fn many(
 }
 
 /// Runs `work` on a text of this many `bytes`, outside of the network threads if the text is long.
-async fn off_the_network<T: Send + 'static>(
+async fn run_blocking_if_long<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
@@ -105,7 +105,7 @@ struct PartialBody {
     /// The number of bytes at which an incomplete message is parsed again, because each attempt begins at its start.
     enough: usize,
     /// The instant by which the current message must be complete.
-    whole_by: Instant,
+    message_deadline: Instant,
 }
 
 impl PartialBody {
@@ -118,13 +118,13 @@ impl PartialBody {
             received: Vec::new(),
             ended: false,
             enough: 1,
-            whole_by: Instant::now() + MESSAGE_PATIENCE,
+            message_deadline: Instant::now() + MESSAGE_TIMEOUT,
         }
     }
 
     /// Receives the next piece. Returns false at the end.
     async fn receive(&mut self) -> Result<bool, Status> {
-        let piece = timeout_at(self.whole_by.min(Instant::now() + PIECE_PATIENCE), self.body.next())
+        let piece = timeout_at(self.message_deadline.min(Instant::now() + PIECE_TIMEOUT), self.body.next())
             .await
             .map_err(|_| Status::deadline_exceeded("the rest of the request did not arrive in time"))?;
         let Some(piece) = piece else {
@@ -134,13 +134,13 @@ impl PartialBody {
         let piece = piece.map_err(|error| Status::cancelled(format!("the request was interrupted: {error}")))?;
         let length = self.received.len() + piece.len();
         if length > limits::MESSAGE_BYTES {
-            let most = limits::MESSAGE_BYTES;
-            let message = format!("a message of this request is longer than the limit of {most} bytes; split it");
+            let max_bytes = limits::MESSAGE_BYTES;
+            let message = format!("a message of this request is longer than the limit of {max_bytes} bytes; split it");
             return Err(Status::out_of_range(message));
         }
         if length > self.longest {
             // The parsed message has copies of the values.
-            self.share.take(2 * (length - self.longest))?;
+            self.share.reserve(2 * (length - self.longest))?;
             self.longest = length;
         }
         self.received.extend_from_slice(&piece);
@@ -149,10 +149,10 @@ impl PartialBody {
 
     /// The next message, of the type `kind`, once it is complete.
     async fn next(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
-        self.whole_by = Instant::now() + MESSAGE_PATIENCE;
+        self.message_deadline = Instant::now() + MESSAGE_TIMEOUT;
         loop {
             if self.ended || self.received.len() >= self.enough {
-                match self.take(kind).await? {
+                match self.next_complete(kind).await? {
                     Some(message) => return Ok(Some(message)),
                     None if self.ended => return Ok(None),
                     None => self.enough = self.received.len() * 2 + 1,
@@ -163,13 +163,13 @@ impl PartialBody {
     }
 
     /// The first received message, if it is complete.
-    async fn take(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
+    async fn next_complete(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
         let message = kind.clone();
         let share = self.memory.share();
         let ended = self.ended;
         let mut received = mem::take(&mut self.received);
         let work = move || first(message, &mut received, ended, share).map(|found| (found, received));
-        let (found, received) = off_the_network(self.longest, work).await?;
+        let (found, received) = run_blocking_if_long(self.longest, work).await?;
         self.received = received;
         if found.is_some() {
             self.enough = 1;

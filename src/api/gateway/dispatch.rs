@@ -61,7 +61,7 @@ impl Gateway {
     /// Answers one request.
     pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
-        introduce(&mut parts);
+        add_request_id_and_peer(&mut parts);
         let fault = BodyError::default();
         let (admitted, questions) = match self.questions(&method, &parts, body, &fault).await {
             Ok(begun) => begun,
@@ -73,7 +73,7 @@ impl Gateway {
         };
         let answer = self.call(&method, &parts, admitted, questions).await;
         if let Some(fault) = fault.lock().take() {
-            return last(refuse(&blame(fault, answer.err())));
+            return last(refuse(&with_service_details(fault, answer.err())));
         }
         if method.descriptor.is_server_streaming() { stream(answer).await } else { single(answer).await }
     }
@@ -141,7 +141,7 @@ impl Gateway {
 }
 
 /// Gives a request its id, and the client's address for the services.
-pub(super) fn introduce(parts: &mut Parts) {
+pub(super) fn add_request_id_and_peer(parts: &mut Parts) {
     // Chosen here, so that requests refused before the services have an id, too.
     parts.headers.insert(REQUEST_ID, choose_id(&parts.headers));
     if let Some(from) = parts.extensions.get::<ConnectionHandle>().map(ConnectionHandle::from) {
@@ -237,7 +237,7 @@ pub(super) struct ResponseMessages {
 type BodyError = Arc<Mutex<Option<Status>>>;
 
 /// Adds the details of the service's answer to the `fault` in a request: an import may have loaded a part.
-fn blame(fault: Status, answered: Option<Status>) -> Status {
+fn with_service_details(fault: Status, answered: Option<Status>) -> Status {
     let Some(known) = answered.and_then(|status| status.get_details_error_info()) else { return fault };
     let reason = match fault.code() {
         Code::InvalidArgument => "INVALID_ARGUMENT",

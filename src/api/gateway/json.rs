@@ -13,7 +13,7 @@ use prost_reflect::{
 use quorate_runtime::log_error;
 use tonic::{Code, Status};
 
-use super::json_limits::{not_json, survey};
+use super::json_limits::{not_json, scan_limits};
 use crate::quotas::MemoryShare;
 
 /// All messages of the public protocols, and those in the details of errors.
@@ -63,7 +63,7 @@ fn parse_as(
     if text.trim_ascii().is_empty() {
         return Ok(DynamicMessage::new(message));
     }
-    survey(&message, text, share)?;
+    scan_limits(&message, text, share)?;
     let mut json = serde_json::Deserializer::from_slice(text);
     let parsed = DynamicMessage::deserialize_with_options(message, &mut json, options)
         .and_then(|parsed| json.end().map(|()| parsed));

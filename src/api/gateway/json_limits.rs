@@ -22,7 +22,7 @@ const ELEMENT_BYTES: usize = 128;
 const NAME_BYTES: usize = 64;
 
 /// Checks `text`, and takes the memory of its message from `share`.
-pub(super) fn survey(message: &MessageDescriptor, text: &[u8], share: &mut MemoryShare) -> Result<(), Status> {
+pub(super) fn scan_limits(message: &MessageDescriptor, text: &[u8], share: &mut MemoryShare) -> Result<(), Status> {
     let mut found = ScanState { share, refused: None };
     let mut json = serde_json::Deserializer::from_slice(text);
     let look = ValueScan { shape: Shape::Message(message.clone()), depth: 0, found: &mut found };
@@ -54,7 +54,7 @@ enum Shape {
 }
 
 impl Shape {
-    fn of(field: &FieldDescriptor) -> Self {
+    fn from_field(field: &FieldDescriptor) -> Self {
         if field.is_map() {
             return Self::Map(field.clone());
         }
@@ -73,11 +73,11 @@ impl Shape {
         match self {
             Self::Message(message) => {
                 let field = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
-                field.map_or((Self::Other, 0, None), |field| (Self::of(&field), 1, Some(field.number())))
+                field.map_or((Self::Other, 0, None), |field| (Self::from_field(&field), 1, Some(field.number())))
             }
             Self::Map(field) => match field.kind() {
                 // An entry is a message too.
-                Kind::Message(entry) => (Self::of(&entry.map_entry_value_field()), 1, None),
+                Kind::Message(entry) => (Self::from_field(&entry.map_entry_value_field()), 1, None),
                 _ => (Self::Other, 0, None),
             },
             // A struct has entries, and an entry has a value.
@@ -105,8 +105,8 @@ struct ScanState<'s> {
 }
 
 impl ScanState<'_> {
-    fn take<E: serde::de::Error>(&mut self, bytes: usize) -> Result<(), E> {
-        self.share.take(bytes).map_err(|status| self.refuse(status))
+    fn reserve<E: serde::de::Error>(&mut self, bytes: usize) -> Result<(), E> {
+        self.share.reserve(bytes).map_err(|status| self.refuse(status))
     }
 
     fn refuse<E: serde::de::Error>(&mut self, status: Status) -> E {
@@ -146,11 +146,11 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
         let mut numbers = HashSet::new();
         let mut names = HashSet::new();
         if shape.is_message() {
-            found.take(MESSAGE_BYTES)?;
+            found.reserve(MESSAGE_BYTES)?;
         }
         while let Some(name) = members.next_key::<String>()? {
             let (inner, deeper, number) = shape.under(&name);
-            found.take(NAME_BYTES + name.len() + if matches!(inner, Shape::Value) { MESSAGE_BYTES } else { 0 })?;
+            found.reserve(NAME_BYTES + name.len() + if matches!(inner, Shape::Value) { MESSAGE_BYTES } else { 0 })?;
             let is_new = match number {
                 // Each field has two spellings.
                 Some(number) => numbers.insert(number),
@@ -174,7 +174,7 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
             if elements.next_element_seed(element)?.is_none() {
                 return Ok(());
             }
-            found.take(each)?;
+            found.reserve(each)?;
         }
     }
 
@@ -222,7 +222,7 @@ mod tests {
 
     fn surveyed(message: &str, text: &str, memory: usize) -> Result<(), Status> {
         let message = json::pool().get_message_by_name(&format!("authzed.api.v1.{message}")).expect("it exists");
-        survey(&message, text.as_bytes(), &mut MemoryBudget::new(memory).share())
+        scan_limits(&message, text.as_bytes(), &mut MemoryBudget::new(memory).share())
     }
 
     #[test]

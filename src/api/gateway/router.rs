@@ -33,7 +33,7 @@ pub(crate) fn router(
     let health = HealthClient::new(services.clone());
     let services = with_middleware(services);
     let openfga = openfga::router(Gateway::new(services.clone(), key.clone()));
-    authzen::add(passing(methods, &services, &key), &services, &key, languages)
+    authzen::add(call_router(methods, &services, &key), &services, &key, languages)
         .merge(describe_authzen(address.ok_or(UNKNOWN_ADDRESS)))
         .merge(openfga)
         .route("/healthz", get(async move || answer_health(health).await))
@@ -47,7 +47,7 @@ const UNKNOWN_ADDRESS: &str = "this node does not know where clients reach its g
 /// Only the calls at these `paths` of the gateway.
 pub(crate) fn calls(paths: &[&str], services: Routes, key: RequireKey) -> Router {
     let methods = methods().into_iter().filter(|method| paths.contains(&method.path)).collect();
-    passing(methods, &with_middleware(services), &key)
+    call_router(methods, &with_middleware(services), &key)
 }
 
 /// Puts the middleware before the services.
@@ -55,7 +55,7 @@ fn with_middleware(services: Routes) -> Services {
     MiddlewareLayer(GatewayMiddleware).layer(services)
 }
 
-fn passing(methods: Vec<GatewayCall>, services: &Services, key: &RequireKey) -> Router {
+fn call_router(methods: Vec<GatewayCall>, services: &Services, key: &RequireKey) -> Router {
     let gateway = Gateway::new(services.clone(), key.clone());
     methods.into_iter().fold(Router::new(), |router, method| {
         let gateway = gateway.clone();

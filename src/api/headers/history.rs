@@ -89,9 +89,9 @@ pub(crate) fn author(headers: &HeaderMap, key: Option<&str>) -> Result<Author, E
     let reason = percent_encoding::percent_decode(single(headers, &REASON)?.unwrap_or_default());
     let reason = reason.decode_utf8().map_err(|_| invalid(&REASON, "it is not UTF-8; write % as %25"))?;
     let bytes = reason.len();
-    let most = limits::WRITE_REASON_BYTES;
-    if bytes > most {
-        return Err(invalid(&REASON, format_args!("it has {bytes} bytes, but the limit is {most}; shorten it")));
+    let max_bytes = limits::WRITE_REASON_BYTES;
+    if bytes > max_bytes {
+        return Err(invalid(&REASON, format_args!("it has {bytes} bytes, but the limit is {max_bytes}; shorten it")));
     }
     // It is shown in tables and on terminals.
     if reason.contains(char::is_control) {

@@ -13,6 +13,6 @@ pub(crate) use enforcement::{awaits, refuse_await};
 pub(crate) use history::{
     author, is_about_past, needed_scope, parse_operation, past, past_unsupported, refuse_past, with_past,
 };
-pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, refuse_key};
+pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, refuse_idempotency_key};
 pub(crate) use raised_floor::respond;
 pub(crate) use staleness::staleness;

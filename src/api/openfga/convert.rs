@@ -1,4 +1,4 @@
-//! Tuples and questions: conversion between the messages of `openfga.v1` and the types of the product.
+//! Tuples, questions and pages: conversion between the messages of `openfga.v1` and the types of the product.
 
 use std::fmt::Display;
 

@@ -1,4 +1,4 @@
-//! Authorization models: conversion between their messages and the JSON in which a store keeps them.
+//! Authorization models and their assertions: conversion between the messages and the form in which a store keeps them.
 
 use std::sync::Arc;
 
@@ -66,8 +66,8 @@ fn descriptor() -> prost_reflect::MessageDescriptor {
 }
 
 /// The status for exceeding a limit.
-pub(super) fn too_many(what: &str, most: usize) -> Status {
-    refuse(ErrorCode::ExceededEntityLimit, format!("The number of {what} exceeds the allowed limit of {most}"))
+pub(super) fn too_many(what: &str, max_count: usize) -> Status {
+    refuse(ErrorCode::ExceededEntityLimit, format!("The number of {what} exceeds the allowed limit of {max_count}"))
 }
 
 /// The status for a failed conversion between messages of the same definition, which is a bug of this node.

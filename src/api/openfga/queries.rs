@@ -24,7 +24,7 @@ use super::convert::{
     from_tree, from_user, invalid, to_contextual, to_contextual_list, to_question, to_request_context,
 };
 use super::error_codes::{RequestKind, from_error, refuse};
-use super::request_context::{consistency, judged, model, reach};
+use super::request_context::{consistency, model, model_response, reach};
 use super::{ErrorNumber, names, number_of};
 use crate::audit::summary;
 use crate::key_binding::binding;
@@ -72,7 +72,7 @@ pub(super) async fn check(
     note_what(|| RequestSummary::check(question.to_string()));
     binding.require(&question.resource.object_type).map_err(from_error)?;
     let answer = services.openfga.check(call, terms, question).await.map_err(refuse_question)?;
-    Ok(judged(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
+    Ok(model_response(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
 }
 
 pub(super) async fn batch_check(
@@ -83,7 +83,7 @@ pub(super) async fn batch_check(
     let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
-    judge_ids(&checks)?;
+    validate_correlation_ids(&checks)?;
     let model = model(&authorization_model_id)?;
     let mut results = BTreeMap::new();
     let mut ids = Vec::new();
@@ -106,7 +106,7 @@ pub(super) async fn batch_check(
     });
     binding.require_all(questions.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
     let answer = services.openfga.check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
-    Ok(judged(answer, |answers| {
+    Ok(model_response(answer, |answers| {
         let answers = answers.into_iter().map(|answer| match answer {
             Ok(allowed) => BatchCheckSingleResult { check_result: Some(CheckResult::Allowed(allowed)) },
             Err(problem) => failed(&refuse_question(problem)),
@@ -117,7 +117,7 @@ pub(super) async fn batch_check(
 }
 
 /// Checks that each question has an id, by which clients find its result.
-fn judge_ids(checks: &[BatchCheckItem]) -> Result<(), Status> {
+fn validate_correlation_ids(checks: &[BatchCheckItem]) -> Result<(), Status> {
     if checks.len() > CHECKS {
         let count = checks.len();
         return Err(invalid(format!("batchCheck received {count} checks, the maximum allowed is {CHECKS}")));
@@ -181,7 +181,7 @@ pub(super) async fn expand(
     binding.require(&object.object_type).map_err(from_error)?;
     let answer = services.openfga.expand(call, terms, object, relation).await;
     let answer = answer.map_err(|problem| RequestKind::Tree.refuse(problem))?;
-    Ok(judged(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
+    Ok(model_response(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
 }
 
 /// A stream of found objects from the services.
@@ -253,7 +253,7 @@ pub(super) async fn list_objects(
         }
         all.push(object);
     }
-    Ok(judged(ModelAnswer { value: all, model, zookie }, |objects| ListObjectsResponse { objects }))
+    Ok(model_response(ModelAnswer { value: all, model, zookie }, |objects| ListObjectsResponse { objects }))
 }
 
 pub(super) async fn stream_objects(
@@ -264,7 +264,9 @@ pub(super) async fn stream_objects(
     let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let (found, of) = find_objects(services, call, &binding, consistency, message).await?;
-    Ok(judged(found, |found| objects(found, of).map_ok(|object| StreamedListObjectsResponse { object }).boxed()))
+    Ok(model_response(found, |found| {
+        objects(found, of).map_ok(|object| StreamedListObjectsResponse { object }).boxed()
+    }))
 }
 
 pub(super) async fn list_users(
@@ -294,5 +296,5 @@ pub(super) async fn list_users(
     note_what(|| summary::subjects(&question));
     binding.require(&question.resource.object_type).map_err(from_error)?;
     let answer = services.openfga.list_users(call, terms, question).await.map_err(refuse_list)?;
-    Ok(judged(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
+    Ok(model_response(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
 }

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 use super::error_codes::{from_error, refuse};
 use super::validation::Validate;
-use crate::authzed::of_cluster;
+use crate::authzed::cluster_call;
 use crate::store_selector::StoreSelector;
 
 /// In a request: the earliest state for the answer. In an answer: the state it was made from, or the first state with
@@ -96,8 +96,8 @@ pub(super) async fn reach<M: Validate + StoreScoped>(
 ) -> Result<(Call, M), Status> {
     request.get_ref().check()?;
     let ulid = store_ulid(request.get_ref())?;
-    let asked = StoreSelector::of(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
-    let call = of_cluster(services, &request);
+    let asked = StoreSelector::from_request(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
+    let call = cluster_call(services, &request);
     let found = asked.find(services, call).await.map_err(|error| match error.code {
         ErrorCode::UnknownStore => no_store(),
         _ => from_error(error),
@@ -154,8 +154,8 @@ pub(super) fn with_state<M>(mut response: Response<M>, zookie: Zookie) -> Respon
 }
 
 /// An answer with its state and the model that was used.
-pub(super) fn judged<T, M>(judged: ModelAnswer<T>, message: impl FnOnce(T) -> M) -> Response<M> {
-    let ModelAnswer { value, model, zookie } = judged;
+pub(super) fn model_response<T, M>(answer: ModelAnswer<T>, message: impl FnOnce(T) -> M) -> Response<M> {
+    let ModelAnswer { value, model, zookie } = answer;
     with_model(with_state(Response::new(message(value)), zookie), model)
 }
 

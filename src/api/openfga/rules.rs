@@ -1,5 +1,5 @@
-//! The rules for the fields of each request, in the order in which OpenFGA's servers check them. Rules that need a
-//! model or the store are checked later.
+//! The rules for the fields of each request and of the parts of a model, in the order in which OpenFGA's servers check
+//! them. Rules that need a model or the store are checked later.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,7 @@ use super::request_context::{named_model, new_id, reach, store_ulid, with_model,
 use super::validation::Validate as _;
 use super::{convert, models};
 use crate::audit::summary;
-use crate::authzed::of_cluster;
+use crate::authzed::cluster_call;
 use crate::headers;
 
 pub(super) async fn create(
@@ -29,7 +29,7 @@ pub(super) async fn create(
     request: Request<CreateStoreRequest>,
 ) -> Result<Response<CreateStoreResponse>, Status> {
     request.get_ref().check()?;
-    let call = of_cluster(services, &request);
+    let call = cluster_call(services, &request);
     let id = new_id(request.metadata(), StoreUlid::parse)?;
     let name = request.into_inner().name;
     note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
@@ -55,12 +55,12 @@ pub(super) async fn list(
     request: Request<ListStoresRequest>,
 ) -> Result<Response<ListStoresResponse>, Status> {
     request.get_ref().check()?;
-    let call = of_cluster(services, &request);
+    let call = cluster_call(services, &request);
     let ListStoresRequest { page_size, continuation_token, name } = request.into_inner();
-    let most = convert::size(page_size);
+    let page_size = convert::size(page_size);
     let after = convert::after(&continuation_token, StoreUlid::parse)?;
     let name = Some(name).filter(|name| !name.is_empty());
-    let listing = ListStores { after, name, limit: most };
+    let listing = ListStores { after, name, limit: page_size };
     let stores = services.openfga.list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
     let continuation_token = convert::token(&stores, |store| store.ulid);
     let stores = stores.items.into_iter().map(from_store).collect();
@@ -73,7 +73,7 @@ pub(super) async fn delete(
     request: Request<DeleteStoreRequest>,
 ) -> Result<Response<DeleteStoreResponse>, Status> {
     request.get_ref().check()?;
-    let call = of_cluster(services, &request);
+    let call = cluster_call(services, &request);
     let ulid = store_ulid(request.get_ref())?;
     note_what(|| AdminRequest::DeleteStore { store: ulid.to_string() });
     services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
@@ -116,9 +116,9 @@ pub(super) async fn list_models(
     request: Request<ReadAuthorizationModelsRequest>,
 ) -> Result<Response<ReadAuthorizationModelsResponse>, Status> {
     let (call, message) = reach(services, request).await?;
-    let most = convert::size(message.page_size);
+    let page_size = convert::size(message.page_size);
     let after = convert::after(&message.continuation_token, ModelUlid::parse)?;
-    let stored = services.openfga.list_models(call, after, most).await;
+    let stored = services.openfga.list_models(call, after, page_size).await;
     let stored = stored.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let continuation_token = convert::token(&stored, |model| model.id);
     let authorization_models = stored.items.iter().map(models::from_stored).collect::<Result<_, _>>()?;

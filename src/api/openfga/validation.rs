@@ -21,7 +21,7 @@ pub(super) trait Validate: Sized {
     const NAME: &'static str;
 
     /// Validates all fields, in the order of the protocol.
-    fn judge(&self, fields: &FieldValidator<Self>);
+    fn validate_fields(&self, fields: &FieldValidator<Self>);
 
     /// Refuses a message with an invalid value. Reports all errors at once.
     fn check(&self) -> Result<(), Status> {
@@ -38,7 +38,7 @@ pub(super) trait Validate: Sized {
 /// The errors of `message`, if there are any.
 fn wrong<M: Validate>(message: &M) -> Option<String> {
     let fields = FieldValidator::<M> { found: RefCell::default(), of: PhantomData };
-    message.judge(&fields);
+    message.validate_fields(&fields);
     let found = fields.found.into_inner();
     (!found.is_empty()).then(|| found.join("; "))
 }
@@ -105,18 +105,18 @@ impl Pattern {
     }
 
     fn fits(self, text: &str) -> bool {
-        let without = |others: &str, least: usize, most: usize| {
+        let without = |others: &str, min: usize, max: usize| {
             // A fast path: nearly all texts are plain, and every question has five.
             let is_plain = |b: u8| b.is_ascii_graphic() && !others.as_bytes().contains(&b);
-            if (least..=most).contains(&text.len()) && text.bytes().all(is_plain) {
+            if (min..=max).contains(&text.len()) && text.bytes().all(is_plain) {
                 return true;
             }
             let length = text.chars().count();
-            (least..=most).contains(&length) && !text.contains(|c| is_blank(c) || others.contains(c))
+            (min..=max).contains(&length) && !text.contains(|c| is_blank(c) || others.contains(c))
         };
-        let letters = |others: &str, text: &str, least: usize, most: usize| {
+        let letters = |others: &str, text: &str, min: usize, max: usize| {
             let is_one = |c: char| c.is_ascii_alphanumeric() || others.contains(c);
-            (least..=most).contains(&text.len()) && text.chars().all(is_one)
+            (min..=max).contains(&text.len()) && text.chars().all(is_one)
         };
         match self {
             Self::Id => {
@@ -141,11 +141,11 @@ impl Pattern {
     }
 }
 
-/// Whether the text has a colon with between one and `most` characters on each side.
-fn is_divided(text: &str, most: usize) -> bool {
+/// Whether the text has a colon with between one and `max` characters on each side.
+fn is_divided(text: &str, max: usize) -> bool {
     let length = text.chars().count();
     let mut colons = text.chars().enumerate().filter(|(_, c)| *c == ':');
-    colons.any(|(before, _)| (1..=most).contains(&before) && (1..=most).contains(&(length - before - 1)))
+    colons.any(|(before, _)| (1..=max).contains(&before) && (1..=max).contains(&(length - before - 1)))
 }
 
 /// Whether `\s` matches the character in Go.
@@ -160,7 +160,7 @@ pub(super) struct FieldValidator<M> {
 }
 
 impl<M: Validate> FieldValidator<M> {
-    fn demand(&self, holds: bool, field: &str, rule: impl FnOnce() -> String) {
+    fn require(&self, holds: bool, field: &str, rule: impl FnOnce() -> String) {
         let mut found = self.found.borrow_mut();
         if !holds && found.iter().map(String::len).sum::<usize>() < MAX_BYTES {
             found.push(format!("invalid {}.{field}: {}", M::NAME, rule()));
@@ -170,7 +170,7 @@ impl<M: Validate> FieldValidator<M> {
     pub(super) fn text(&self, field: &str, text: &str, pattern: Pattern) {
         // The backslashes are escaped as in Go's source.
         let rule = || format!("value does not match regex pattern \"{}\"", pattern.text().replace('\\', r"\\"));
-        self.demand(pattern.fits(text), field, rule);
+        self.require(pattern.fits(text), field, rule);
     }
 
     /// Validates an optional text.
@@ -180,34 +180,34 @@ impl<M: Validate> FieldValidator<M> {
         }
     }
 
-    pub(super) fn bytes(&self, field: &str, text: &str, most: usize) {
-        self.demand(text.len() <= most, field, || format!("value length must be at most {most} bytes"))
+    pub(super) fn bytes(&self, field: &str, text: &str, max: usize) {
+        self.require(text.len() <= max, field, || format!("value length must be at most {max} bytes"))
     }
 
-    pub(super) fn bytes_between(&self, field: &str, text: &str, least: usize, most: usize) {
-        let rule = || format!("value length must be between {least} and {most} bytes, inclusive");
-        self.demand((least..=most).contains(&text.len()), field, rule)
+    pub(super) fn bytes_between(&self, field: &str, text: &str, min: usize, max: usize) {
+        let rule = || format!("value length must be between {min} and {max} bytes, inclusive");
+        self.require((min..=max).contains(&text.len()), field, rule)
     }
 
-    pub(super) fn at_least(&self, field: &str, items: usize, least: usize) {
-        self.demand(items >= least, field, || format!("value must contain at least {least} item(s)"))
+    pub(super) fn at_least(&self, field: &str, items: usize, min: usize) {
+        self.require(items >= min, field, || format!("value must contain at least {min} item(s)"))
     }
 
-    pub(super) fn at_most(&self, field: &str, items: usize, most: usize) {
-        self.demand(items <= most, field, || format!("value must contain no more than {most} item(s)"))
+    pub(super) fn at_most(&self, field: &str, items: usize, max: usize) {
+        self.require(items <= max, field, || format!("value must contain no more than {max} item(s)"))
     }
 
     pub(super) fn exactly(&self, field: &str, items: usize, wanted: usize) {
-        self.demand(items == wanted, field, || format!("value must contain exactly {wanted} item(s)"))
+        self.require(items == wanted, field, || format!("value must contain exactly {wanted} item(s)"))
     }
 
-    pub(super) fn pairs(&self, field: &str, pairs: usize, most: usize) {
-        self.demand(pairs <= most, field, || format!("value must contain no more than {most} pair(s)"))
+    pub(super) fn pairs(&self, field: &str, pairs: usize, max: usize) {
+        self.require(pairs <= max, field, || format!("value must contain no more than {max} pair(s)"))
     }
 
     pub(super) fn page(&self, size: Option<i32>) {
         let fits = size.is_none_or(|size| (1..=MAX_PER_PAGE).contains(&size));
-        self.demand(fits, "PageSize", || format!("value must be inside range [1, {MAX_PER_PAGE}]"))
+        self.require(fits, "PageSize", || format!("value must be inside range [1, {MAX_PER_PAGE}]"))
     }
 
     pub(super) fn token(&self, token: &str) {
@@ -217,17 +217,17 @@ impl<M: Validate> FieldValidator<M> {
 
     /// Validates the number of a value of the enum `E`.
     pub(super) fn known<E: TryFrom<i32>>(&self, field: &str, number: i32) {
-        self.demand(E::try_from(number).is_ok(), field, || "value must be one of the defined enum values".to_owned())
+        self.require(E::try_from(number).is_ok(), field, || "value must be one of the defined enum values".to_owned())
     }
 
     pub(super) fn rule(&self, field: &str, holds: bool, rule: &'static str) {
-        self.demand(holds, field, || rule.to_owned())
+        self.require(holds, field, || rule.to_owned())
     }
 
     /// Validates an optional message.
     pub(super) fn inner<I: Validate>(&self, field: &str, inner: Option<&I>) {
         if let Some(cause) = inner.and_then(wrong) {
-            self.demand(false, field, || format!("embedded message failed validation {CAUSE} {cause}"));
+            self.require(false, field, || format!("embedded message failed validation {CAUSE} {cause}"));
         }
     }
 
@@ -245,14 +245,14 @@ impl<M: Validate> FieldValidator<M> {
 
 /// Defines the rules of messages: `Message(it, fields) { … }`, where `fields` validates the fields of `it`.
 macro_rules! well_formed {
-    ($($message:ident($it:ident, $fields:ident) $judge:block)*) => {
+    ($($message:ident($it:ident, $fields:ident) $rules:block)*) => {
         $(impl $crate::openfga::validation::Validate for $message {
             const NAME: &'static str = stringify!($message);
 
-            fn judge(&self, fields: &$crate::openfga::validation::FieldValidator<Self>) {
+            fn validate_fields(&self, fields: &$crate::openfga::validation::FieldValidator<Self>) {
                 let $it = self;
 let $fields = fields;
-                $judge
+                $rules
             }
         })*
     };

@@ -27,7 +27,7 @@ impl MemoryBudget {
 
     /// Creates an empty share.
     pub(crate) fn share(&self) -> MemoryShare {
-        MemoryShare { memory: self.clone(), taken: None, left: 0 }
+        MemoryShare { memory: self.clone(), reserved: None, left: 0 }
     }
 }
 
@@ -41,14 +41,14 @@ impl Default for MemoryBudget {
 #[derive(Debug)]
 pub(crate) struct MemoryShare {
     memory: MemoryBudget,
-    taken: Option<OwnedSemaphorePermit>,
+    reserved: Option<OwnedSemaphorePermit>,
     /// The unused bytes of the last unit.
     left: usize,
 }
 
 impl MemoryShare {
-    /// Takes this many more bytes.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
+    /// Reserves this many more bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
         if let Some(left) = self.left.checked_sub(bytes) {
             self.left = left;
             return Ok(());
@@ -65,9 +65,9 @@ impl MemoryShare {
             Status::resource_exhausted(FULL)
         })?;
         self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
-        match &mut self.taken {
-            Some(taken) => taken.merge(more),
-            None => self.taken = Some(more),
+        match &mut self.reserved {
+            Some(reserved) => reserved.merge(more),
+            None => self.reserved = Some(more),
         }
         Ok(())
     }
@@ -82,13 +82,13 @@ mod tests {
     fn shares_never_take_more_than_there_is_and_give_it_back() {
         let memory = MemoryBudget::new(3 * MEMORY_UNIT_BYTES);
         let mut one = memory.share();
-        (0..MEMORY_UNIT_BYTES).for_each(|_| one.take(1).expect("one piece"));
+        (0..MEMORY_UNIT_BYTES).for_each(|_| one.reserve(1).expect("one piece"));
         let mut other = memory.share();
-        other.take(2 * MEMORY_UNIT_BYTES).expect("the rest");
-        assert_eq!(one.take(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
+        other.reserve(2 * MEMORY_UNIT_BYTES).expect("the rest");
+        assert_eq!(one.reserve(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
         drop(other);
-        one.take(2 * MEMORY_UNIT_BYTES).expect("given back");
-        assert_eq!(one.take(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
+        one.reserve(2 * MEMORY_UNIT_BYTES).expect("given back");
+        assert_eq!(one.reserve(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
         drop(one);
         assert_eq!(memory.pieces.available_permits(), 3);
     }

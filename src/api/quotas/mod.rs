@@ -41,10 +41,10 @@ pub(crate) struct Quotas {
     node: Usage,
     stores: Option<Arc<StoreRates>>,
     watches: Arc<Semaphore>,
-    most_watches: usize,
+    max_watches: usize,
     memory: MemoryBudget,
     /// The admission to the evaluation threads.
-    door: Option<AdmissionControl>,
+    admission_control: Option<AdmissionControl>,
 }
 
 /// The places of one request. Clones share them; the last one releases them on drop.
@@ -60,9 +60,9 @@ struct ReservedPlaces {
 
 impl RequestPermit {
     /// Reserves memory for this many more bytes of the request.
-    pub(crate) fn take(&self, bytes: usize) -> Result<(), Status> {
-        let taken = self.0.share.lock().take(bytes);
-        taken.map_err(|status| to_status(Error::new(ErrorCode::ResourceExhausted, status.message())))
+    pub(crate) fn reserve_memory(&self, bytes: usize) -> Result<(), Status> {
+        let reserved = self.0.share.lock().reserve(bytes);
+        reserved.map_err(|status| to_status(Error::new(ErrorCode::ResourceExhausted, status.message())))
     }
 }
 
@@ -91,15 +91,15 @@ impl Quotas {
             node: Usage::new(limits.node),
             stores: StoreRates::new(limits.store),
             watches: Arc::new(Semaphore::new(limits.watches)),
-            most_watches: limits.watches,
+            max_watches: limits.watches,
             memory: MemoryBudget::new(limits::GRPC_BODIES_BYTES),
-            door: None,
+            admission_control: None,
         }
     }
 
-    /// Adds `door`, which evaluated calls must pass before their body is read.
-    pub(crate) fn with_door(self, door: AdmissionControl) -> Self {
-        Self { door: Some(door), ..self }
+    /// Adds `admission_control`, which evaluated calls must pass before their body is read.
+    pub(crate) fn with_admission_control(self, admission_control: AdmissionControl) -> Self {
+        Self { admission_control: Some(admission_control), ..self }
     }
 
     /// The request rates of stores, if they are limited.
@@ -114,10 +114,10 @@ impl Quotas {
         let kind = method.map_or(CallKind::Plain, |method| method.kind);
         // Operators must have access even to an overloaded node.
         let node = (!method.is_some_and(Method::is_administration)).then_some(&self.node);
-        if let Some(door) = &self.door
+        if let Some(admission_control) = &self.admission_control
             && kind == CallKind::Evaluated
         {
-            door.enter()?;
+            admission_control.enter()?;
         }
         let mut places = [None, None];
         let mut watch = None;
@@ -143,7 +143,7 @@ impl Quotas {
 
     fn watch(&self) -> Result<OpenWatch, Error> {
         let place = Arc::clone(&self.watches).try_acquire_owned();
-        place.map(OpenWatch::new).map_err(|_| too_many_watches(self.most_watches))
+        place.map(OpenWatch::new).map_err(|_| too_many_watches(self.max_watches))
     }
 }
 
@@ -171,8 +171,8 @@ mod tests {
         quotas.begin(holder, Some(Method::at(path).expect("one of ours")))
     }
 
-    fn holder(allowance: RateLimits) -> KeyHolder {
-        KeyHolder::unbound("billing", allowance)
+    fn holder(rate_limits: RateLimits) -> KeyHolder {
+        KeyHolder::unbound("billing", rate_limits)
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
             store: RateLimits::default(),
             watches: 1,
         })
-        .with_door(AdmissionControl::closed());
+        .with_admission_control(AdmissionControl::closed());
         let holder = holder(RateLimits::default());
         let error =
             begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/CheckBulkPermissions").expect_err("closed");
@@ -242,11 +242,11 @@ mod tests {
 
     #[test]
     fn what_finds_no_place_is_not_counted() {
-        let allowance =
+        let rate_limits =
             RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(2), concurrent: NonZeroU32::new(1) };
         let quotas =
             Quotas::new(RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 1 });
-        let bounded = holder(allowance);
+        let bounded = holder(rate_limits);
         let first = begin(&quotas, &bounded, CHECK).expect("room");
         for _ in 0..3 {
             assert_eq!(begin(&quotas, &bounded, CHECK).expect_err("no place").code, ErrorCode::ResourceExhausted);

@@ -38,10 +38,10 @@ pub(super) fn refused(exceeded: LimitExceeded, whose: QuotaOwner<'_>) -> Error {
     }
 }
 
-/// The error for a watch that would exceed the limit of `most` open ones.
-pub(super) fn too_many_watches(most: usize) -> Error {
+/// The error for a watch that would exceed the limit of `max_watches` open ones.
+pub(super) fn too_many_watches(max_watches: usize) -> Error {
     count("watches");
-    let message = format!("this node has reached its limit of {most} open watches; use another node");
+    let message = format!("this node has reached its limit of {max_watches} open watches; use another node");
     Error::new(ErrorCode::ResourceExhausted, message).with("limit", "watches")
 }
 

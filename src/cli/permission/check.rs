@@ -84,7 +84,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     let request = || ProofForm::Typed.request(request.clone());
     let answer = match cluster.read(async |node| node.permissions().check_permission(request()).await).await {
         Ok(answer) => answer,
-        Err(error) => return Err(explained(&cluster, &args, error).await),
+        Err(error) => return Err(with_order_hint(&cluster, &args, error).await),
     };
     let decided = decision(answer.permissionship(), answer.partial_caveat_info.as_ref())?;
     let zookie = answer.checked_at.unwrap_or_default().token;
@@ -103,7 +103,7 @@ async fn content_change(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = match cluster.read(async |node| node.consistency().content_change_check(request.clone()).await).await {
         Ok(answer) => answer,
-        Err(error) => return Err(explained(&cluster, &args, error).await),
+        Err(error) => return Err(with_order_hint(&cluster, &args, error).await),
     };
     let decided = decision(answer.permissionship(), answer.partial_caveat_info.as_ref())?;
     print(connection, &decided, &answer.zookie.unwrap_or_default().token, None)
@@ -111,7 +111,7 @@ async fn content_change(connection: &ConnectionArgs, args: CheckArgs) -> Result<
 
 /// Names the right command if the permission is one of the subject's type: OpenFGA's tools have the subject first.
 /// The swapped question is not asked, so that no decision is made or logged that nobody wanted.
-async fn explained(cluster: &Connection, args: &CheckArgs, error: CallError) -> Failure {
+async fn with_order_hint(cluster: &Connection, args: &CheckArgs, error: CallError) -> Failure {
     let CheckArgs { resource, permission, subject, .. } = args;
     if error.reason().as_deref() != Some("UNKNOWN_RELATION_OR_PERMISSION") || subject.relation.is_some() {
         return error.into();

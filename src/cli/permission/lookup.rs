@@ -1,4 +1,4 @@
-//! `quorate permission lookup-resources`.
+//! `quorate permission lookup-resources` and `lookup-subjects`, and the format of their results.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

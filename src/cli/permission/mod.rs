@@ -1,4 +1,5 @@
-//! `quorate permission`: checks permissions, and lists who has them.
+//! `quorate permission`: checks permissions, and lists who has them. Also the flag for the values of caveats, which its
+//! commands share.
 
 pub(super) use check::{decision, to_json as decision_to_json, to_text as decision_to_text};
 use clap::Subcommand;

@@ -41,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The most permissions in one review, which are all held in memory.
 const MAX_GRANTS: usize = 100_000;
 /// Permissions that are explained at the same time.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_CHECKS: usize = 8;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -81,12 +81,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReviewArgs) -> Result
         logged: Mutex::default(),
     };
     let grants = match (args.resource, args.subject) {
-        (Some(resource), _) => review.of_object(&resource).await?,
-        (None, Some(subject)) => review.of_subject(&subject_to_wire(&subject)).await?,
+        (Some(resource), _) => review.grants_on_object(&resource).await?,
+        (None, Some(subject)) => review.grants_to_subject(&subject_to_wire(&subject)).await?,
         (None, None) => return Err(Failure::usage("name a resource, or a subject with --subject")),
     };
     let grants: Vec<Grant> =
-        stream::iter(grants).map(|grant| review.explain(grant)).buffered(AT_ONCE).try_collect().await?;
+        stream::iter(grants).map(|grant| review.explain(grant)).buffered(MAX_CONCURRENT_CHECKS).try_collect().await?;
     review_report::print(connection, args.format, grants)?;
     Ok(Exit::Done)
 }
@@ -119,7 +119,7 @@ impl Review {
         all.filter(|name| ValueType::of_name(name).is_none())
     }
 
-    async fn of_object(&self, object: &ObjectRef) -> Result<Vec<Grant>, Failure> {
+    async fn grants_on_object(&self, object: &ObjectRef) -> Result<Vec<Grant>, Failure> {
         let name = object.object_type.as_str();
         let resource = object_to_wire(object);
         let Some(definition) = self.definitions.iter().find(|definition| definition.name == name) else {
@@ -127,7 +127,9 @@ impl Review {
         };
         // Nothing can be done with it, so it is meant as a subject.
         if definition.relations.is_empty() && definition.permissions.is_empty() {
-            return self.of_subject(&SubjectReference { object: Some(resource), ..SubjectReference::default() }).await;
+            return self
+                .grants_to_subject(&SubjectReference { object: Some(resource), ..SubjectReference::default() })
+                .await;
         }
         let mut grants = Vec::new();
         let permissions = self.permissions(definition);
@@ -172,7 +174,7 @@ impl Review {
         Ok(grants)
     }
 
-    async fn of_subject(&self, subject: &SubjectReference) -> Result<Vec<Grant>, Failure> {
+    async fn grants_to_subject(&self, subject: &SubjectReference) -> Result<Vec<Grant>, Failure> {
         self.require_permission(self.definitions.iter().any(|definition| !self.permissions(definition).is_empty()))?;
         let mut grants = Vec::new();
         for definition in &self.definitions {

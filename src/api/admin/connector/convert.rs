@@ -151,7 +151,7 @@ pub(super) fn from_source(ListedSource { name, state, is_held, zookie }: ListedS
     }
 }
 
-/// Converts rows to the change that is proposed. The services add the schema by which they judge them.
+/// Converts rows to the change that is proposed. The services add the schema against which they validate the rows.
 pub(super) fn to_ingest(call: Call, source: SourceName, request: wire::IngestRequest) -> Result<Ingest, Error> {
     let wire::IngestRequest { source: _, epoch, holder, from, to, changes, progress, complete_to, settled_below } =
         request;

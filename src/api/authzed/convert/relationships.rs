@@ -1,4 +1,5 @@
-//! Requests: from messages to the types of the services.
+//! Reads, writes, deletions, imports, exports and counters of relationships: requests from messages to the types of the
+//! services, and answers back.
 
 use quorate_consistency::Zookie;
 use quorate_convert::{from_tuple, to_json_text, to_tuple};
@@ -303,7 +304,7 @@ mod tests {
             optional_relationship_filter: Some(Default::default()),
             ..Default::default()
         };
-        assert_eq!(to_export(SPICEDB, empty).expect("judged by the service").filter, Some(TupleFilter::default()));
+        assert_eq!(to_export(SPICEDB, empty).expect("validated by the service").filter, Some(TupleFilter::default()));
     }
 
     const ZOOKIE: Zookie = Zookie { lineage: 3, shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };

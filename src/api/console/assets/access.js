@@ -70,7 +70,7 @@ async function subjects(values, { signal, types }) {
   if (!wanted) throw new Error("Enter the type of the subjects, such as user or group#member.");
   const [type, relation = ""] = wanted.split("#");
   const request = { resource: objectOf(resource, "resource"), permission, subjectObjectType: type, optionalSubjectRelation: relation, ...contextOf(context) };
-  const found = await askAt(values, "/v1/permissions/subjects", request, { signal, most: MAX_SUBJECTS + 1 });
+  const found = await askAt(values, "/v1/permissions/subjects", request, { signal, maxAnswers: MAX_SUBJECTS + 1 });
   if (found.length === 0) return nothing(`No ${wanted} has ${permission} on ${resource}.`);
   const when = whenOf(values);
   const rows = found.slice(0, MAX_SUBJECTS).map(({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
@@ -93,7 +93,7 @@ async function objects(values, { signal }) {
     return row(resource, { resource, permission, subject, context, ...whenOf(values) }, it.lookedUpAt, signal, condition(it));
   };
   return paged({
-    read: (page, most) => askAt(values, "/v1/permissions/resources", { ...request, ...page }, { signal, most }),
+    read: (page, maxAnswers) => askAt(values, "/v1/permissions/resources", { ...request, ...page }, { signal, maxAnswers }),
     draw: (found) => found.map(draw),
     state: (it) => stateText(it.lookedUpAt),
     // The list of a suspended subject is empty, too. Only an explanation says so, which may be about any object.

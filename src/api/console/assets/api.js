@@ -108,9 +108,9 @@ export async function* stream(path, body, options) {
   if (!response.ok) throw failure(response.status, rest ? JSON.parse(rest).error ?? JSON.parse(rest) : undefined);
 }
 
-/** The first `most` answers of a stream, which is then ended. */
-export async function collect(path, body, most, options) {
+/** The first `maxAnswers` answers of a stream, which is then ended. */
+export async function collect(path, body, maxAnswers, options) {
   const answers = [];
-  for await (const answer of stream(path, body, options)) if (answers.push(answer) === most) break;
+  for await (const answer of stream(path, body, options)) if (answers.push(answer) === maxAnswers) break;
   return answers;
 }

@@ -113,7 +113,7 @@ function leave(reason = "") {
   show(loginPage, { reason, enter });
 }
 
-/** Continues with the key of this tab. It is kept for as long as nobody could judge it. */
+/** Continues with the key of this tab. It is kept for as long as no node could verify it. */
 async function resume(store) {
   try {
     enter(await admit(keyring.get(), store));

@@ -15,9 +15,9 @@ function tile(name, value, ...more) {
 
 /** The last minutes as a line. */
 function sparkline(values) {
-  const most = Math.max(1, ...values);
+  const maxValue = Math.max(1, ...values);
   const step = WIDTH / Math.max(1, values.length - 1);
-  const points = values.map((value, at) => `${(at * step).toFixed(1)},${(HEIGHT - 2 - (value / most) * (HEIGHT - 6)).toFixed(1)}`);
+  const points = values.map((value, at) => `${(at * step).toFixed(1)},${(HEIGHT - 2 - (value / maxValue) * (HEIGHT - 6)).toFixed(1)}`);
   const attributes = { class: "spark", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" };
   if (values.length < 2) return s("svg", attributes);
   return s(

@@ -36,17 +36,17 @@ let mayAudit = true;
 export const forgetScopes = () => (mayAudit = true);
 
 /**
- * Asks about the state that `values` name. Gives the answer, or with `most` so many answers of a stream. A question about
+ * Asks about the state that `values` name. Gives the answer, or with `maxAnswers` so many answers of a stream. A question about
  * the past says that it is one if the key has the scope for that: floors then leave it alone.
  */
-export async function askAt(values, path, body, { signal, most, headers } = {}) {
+export async function askAt(values, path, body, { signal, maxAnswers, headers } = {}) {
   const mode = MODES[modeOf(values)];
   if (mode.needs === "zookie" && !values.zookie) throw new Error("Enter the zookie to read at.");
   if (mode.needs === "at" && !TIME.test(values.at ?? "")) throw new Error("Write the time with its zone, as in 2026-12-01T10:00:00Z.");
   const request = { consistency: mode.ask(values.zookie), ...body };
   const send = (more) => {
     const options = { signal, headers: { ...headers, ...(mode.needs === "at" && { "quorate-at": values.at.replace(" ", "T") }), ...more } };
-    return most ? collect(path, request, most, options) : call(path, request, options);
+    return maxAnswers ? collect(path, request, maxAnswers, options) : call(path, request, options);
   };
   if (!mode.isPast || !mayAudit) return send();
   try {

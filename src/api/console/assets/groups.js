@@ -5,7 +5,7 @@
 
 /** The fewest types that make a group by their first word, and the most in a group by belonging. */
 const FEWEST = 3;
-const MOST = 16;
+const MAX_SHOWN = 16;
 
 function groupBy(items, keyOf) {
   const groups = new Map();
@@ -40,7 +40,7 @@ export function groupsOf(targets) {
   for (const top of waiting) {
     const family = [top];
     for (const type of family) family.push(...(owned.get(type) ?? []));
-    const large = family.length > MOST ? owned.get(top).filter((type) => owned.has(type)) : [];
+    const large = family.length > MAX_SHOWN ? owned.get(top).filter((type) => owned.has(type)) : [];
     waiting.push(...large);
     const here = large.length > 0 ? [top, ...owned.get(top).filter((type) => !owned.has(type))] : family;
     if (here.length > 1) take(`In ${top}`, here);

@@ -39,11 +39,11 @@ const CHARTS = [
   },
 ];
 
-/** The next round number from `most` on. */
-function topOf(most, isBinary) {
-  if (isBinary) return 2 ** Math.ceil(Math.log2(most));
-  const power = 10 ** Math.floor(Math.log10(most));
-  return [1, 2, 5, 10].map((factor) => factor * power).find((top) => top >= most);
+/** The next round number from `maxValue` on. */
+function topOf(maxValue, isBinary) {
+  if (isBinary) return 2 ** Math.ceil(Math.log2(maxValue));
+  const power = 10 ** Math.floor(Math.log10(maxValue));
+  return [1, 2, 5, 10].map((factor) => factor * power).find((top) => top >= maxValue);
 }
 
 const pointOf = (values, at, top) => `${at},${(HEIGHT * (1 - values[at] / top)).toFixed(1)}`;

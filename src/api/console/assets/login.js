@@ -5,12 +5,12 @@ import { fillWith, h } from "./dom.js";
 import { here, linkTo } from "./link.js";
 import { overview } from "./survey.js";
 
-const PATIENCE = 5000;
+const TIMEOUT_MS = 5000;
 const SHOWN_STORES = 200;
 
 /** Finds the store with this key, and the first overview of the cluster unless the key may not see it. */
 export async function admit(key, wanted) {
-  const { store } = await call("/quorate/v1/stores/get", {}, { key, store: wanted, signal: AbortSignal.timeout(PATIENCE) });
+  const { store } = await call("/quorate/v1/stores/get", {}, { key, store: wanted, signal: AbortSignal.timeout(TIMEOUT_MS) });
   const first = await overview(true, key).catch((error) => {
     if (error.reason !== "SCOPE_MISSING") throw error;
   });

@@ -9,7 +9,7 @@ const PAGE = 50;
 export const nothing = (text) => h("p", { class: "notice none", role: "status" }, text);
 
 /**
- * Reads the first page, and gives the list. `read(body, most)` gives the answers for a limit and a cursor, `draw(answers)`
+ * Reads the first page, and gives the list. `read(body, maxAnswers)` gives the answers for a limit and a cursor, `draw(answers)`
  * their elements, `state(answer)` the words for their state; `none()` what is shown if there are none.
  */
 export async function paged({ read, draw, state, none }) {

@@ -1,4 +1,4 @@
-// The playground: a schema, relationships and assertions side by side, which the node judges while they are typed. It gets the
+// The playground: a schema, relationships and assertions side by side, which the node validates while they are typed. It gets the
 // same file that "Save" gives, and keeps nothing of it.
 
 import { call, keyring } from "./api.js";
@@ -8,9 +8,9 @@ import { Editor } from "./editor.js";
 import { linkTo, remember } from "./link.js";
 
 const VALIDATE = "/quorate/v1/validate";
-/** The pause in typing after which the text is judged. */
+/** The pause in typing after which the text is validated. */
 const PAUSE = 250;
-const PATIENCE = 5000;
+const TIMEOUT_MS = 5000;
 /** How often a node is asked that is busy with somebody else's text. */
 const TRIES = 5;
 
@@ -25,7 +25,7 @@ const button = (id, text, onclick, label) => h("button", { id, type: "button", c
 async function validate(body) {
   for (let tries = 1; ; tries++) {
     try {
-      return await call(VALIDATE, body, { signal: AbortSignal.timeout(PATIENCE) });
+      return await call(VALIDATE, body, { signal: AbortSignal.timeout(TIMEOUT_MS) });
     } catch (error) {
       if (error.http !== 429 || tries === TRIES) throw error;
       await new Promise((resolve) => setTimeout(resolve, tries * PAUSE));
@@ -106,7 +106,7 @@ class Playground {
     if (this.isClosed) return;
     this.show(linked || kept() || example(false));
     if (text && !linked) this.say("bad", "The text of this link is damaged, and was not opened. Was it cut off?");
-    this.judge();
+    this.validate();
   }
 
   close() {
@@ -144,7 +144,7 @@ class Playground {
   }
 
   async loadLive() {
-    const { schemaText } = await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(PATIENCE) });
+    const { schemaText } = await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) });
     const draft = { ...blank(/^model\s/.test(schemaText)), schema: schemaText };
     // Your own tests stay; those of the example would only fail.
     const isOwn = (part) => draft.openfga === this.draft.openfga && this.draft[part] !== example(draft.openfga)[part];
@@ -246,12 +246,12 @@ class Playground {
       keep(this.draft);
       this.link();
       this.showCommands();
-      this.judge();
+      this.validate();
     }, pause);
   }
 
   /** Asks the node, one call at a time, until the answer is about the newest text. */
-  async judge() {
+  async validate() {
     if (this.isAsking) return;
     this.isAsking = true;
     this.verdict.ariaBusy = "true";
@@ -260,7 +260,7 @@ class Playground {
     const answer = await validate({ files }).catch((error) => ({ error }));
     this.isAsking = false;
     if (this.isClosed) return;
-    if (version !== this.version) return this.judge();
+    if (version !== this.version) return this.validate();
     const finding = (tone) => (problem) => {
       // The mark shows the column.
       const message = problem.message.replace(/^(schema|model), column \d+: /, "");
@@ -271,7 +271,7 @@ class Playground {
     const [tone, words] = answer.error ? ["open", `Not judged: ${answer.error.message}`] : verdictOf(answer);
     const first = findings[0];
     const action = answer.error
-      ? button("play-again", "Try again", () => this.judge())
+      ? button("play-again", "Try again", () => this.validate())
       : first && button("play-first", "Show", () => this.editors.get(first.where).select(first.line, first.column), "Show the first");
     this.verdict.className = `verdict ${tone}`;
     this.verdict.replaceChildren(h("span", {}, words), action ?? "");

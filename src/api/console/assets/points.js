@@ -5,7 +5,7 @@ import { count, h, morph, span } from "./dom.js";
 
 const LIST = "/quorate/v1/points/list";
 const BETWEEN_LOOKS = 2000;
-const PATIENCE = 5000;
+const TIMEOUT_MS = 5000;
 const SHOWN = 300;
 
 // States that need attention come first.
@@ -113,7 +113,7 @@ export function pointsPage(root) {
   const look = async () => {
     try {
       if (!document.hidden) {
-        const list = await call(LIST, {}, { signal: AbortSignal.any([end.signal, AbortSignal.timeout(PATIENCE)]) });
+        const list = await call(LIST, {}, { signal: AbortSignal.any([end.signal, AbortSignal.timeout(TIMEOUT_MS)]) });
         morph(body, h("div", {}, draw(list)));
       }
     } catch (error) {

@@ -22,7 +22,7 @@ async function section(id, title, relationshipFilter, columns, values, signal) {
   const cell = (it) => (name, at) => h("td", {}, COLUMNS[name](it, whenOf(values)), at === columns.length - 1 && [userset(it), qualifiers(it)]);
   const head = () => h("thead", {}, h("tr", {}, columns.map((name) => h("th", { scope: "col" }, name))));
   const list = await paged({
-    read: (page, most) => askAt(values, "/v1/relationships/read", { relationshipFilter, ...page }, { signal, most }),
+    read: (page, maxAnswers) => askAt(values, "/v1/relationships/read", { relationshipFilter, ...page }, { signal, maxAnswers }),
     draw: (found) => h("table", {}, head(), h("tbody", {}, found.map(({ relationship }) => h("tr", {}, columns.map(cell(relationship)))))),
     state: (it) => stateText(it.readAt),
     none: () => nothing("None."),

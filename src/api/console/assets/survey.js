@@ -5,10 +5,10 @@ import { call, CallError } from "./api.js";
 const BETWEEN_LOOKS = 2000;
 /** Nodes renew their last sample every five seconds. */
 const BETWEEN_HOURS = 5000;
-const PATIENCE = 5000;
+const TIMEOUT_MS = 5000;
 
 /** The overview as this node has it now. */
-export const overview = (withLastHour, key) => call("/quorate/v1/cluster/overview", { withLastHour }, { key, store: "", signal: AbortSignal.timeout(PATIENCE) });
+export const overview = (withLastHour, key) => call("/quorate/v1/cluster/overview", { withLastHour }, { key, store: "", signal: AbortSignal.timeout(TIMEOUT_MS) });
 
 const STATES = {
   STATE_WAITING: "waiting",

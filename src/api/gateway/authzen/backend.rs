@@ -28,7 +28,7 @@ use crate::methods::Method;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 
 /// The default and maximum number of results on a page.
-const PAGE: usize = 1000;
+const MAX_PAGE_RESULTS: usize = 1000;
 
 /// The calls that answer questions.
 pub(super) const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
@@ -71,7 +71,7 @@ impl GrpcBackend {
     /// Looks up the schema language of the store, and sets it, with the model that the request names.
     pub(super) async fn in_language(self, languages: &LanguageLookup) -> Result<Self, DecisionError> {
         let called = self.admitted.lock().as_ref().map(|admission| admission.called.clone());
-        let asked = StoreSelector::of_called(&metadata(&self.headers), called.as_ref());
+        let asked = StoreSelector::from_call_info(&metadata(&self.headers), called.as_ref());
         let (language, store) = languages(&self.headers, asked).await.map_err(DecisionError::from)?;
         let model = match language {
             Language::Openfga => NamedModel::find(&self.headers, store)?,
@@ -113,7 +113,7 @@ impl GrpcBackend {
         };
         let known = self.admitted.lock().take().filter(is_for_this_call);
         let admitted = known.map_or_else(|| self.key.begin(&self.headers, &self.extensions, method), Ok);
-        let Admission { called, permit } = admitted.map_err(|status| unanswered(&status))?;
+        let Admission { called, permit } = admitted.map_err(|status| to_decision_error(&status))?;
         let mut request = Request::new(message);
         *request.metadata_mut() = metadata(&self.headers);
         request.extensions_mut().insert(called);
@@ -152,7 +152,7 @@ impl Decide for GrpcBackend {
             with_tracing: false,
         };
         let request = self.request(CHECK, message)?;
-        let answer = self.permissions().check_permission(request).await.map_err(|status| unanswered(&status))?;
+        let answer = self.permissions().check_permission(request).await.map_err(|status| to_decision_error(&status))?;
         let answer = answer.into_inner();
         let decision = decision(answer.permissionship(), answer.partial_caveat_info)?;
         Ok(Answer { decision, zookie: zookie(answer.checked_at) })
@@ -178,17 +178,18 @@ impl Decide for GrpcBackend {
             with_tracing: false,
         };
         let request = self.request(CHECKS, message)?;
-        let answer = self.permissions().check_bulk_permissions(request).await.map_err(|status| unanswered(&status))?;
+        let answer =
+            self.permissions().check_bulk_permissions(request).await.map_err(|status| to_decision_error(&status))?;
         let answer = answer.into_inner();
-        let judged = |pair: wire::CheckBulkPermissionsPair| match pair.response {
+        let to_result = |pair: wire::CheckBulkPermissionsPair| match pair.response {
             Some(PairResponse::Item(item)) => decision(item.permissionship(), item.partial_caveat_info),
             Some(PairResponse::Error(error)) => {
                 let details = prost::Message::encode_to_vec(&error);
-                Err(unanswered(&Status::with_details(Code::from(error.code), error.message, details.into())))
+                Err(to_decision_error(&Status::with_details(Code::from(error.code), error.message, details.into())))
             }
             None => Err(DecisionError::unavailable("a question was not answered")),
         };
-        Ok(Answers { decisions: answer.pairs.into_iter().map(judged).collect(), zookie: zookie(answer.checked_at) })
+        Ok(Answers { decisions: answer.pairs.into_iter().map(to_result).collect(), zookie: zookie(answer.checked_at) })
     }
 
     async fn resources(
@@ -211,14 +212,15 @@ impl Decide for GrpcBackend {
             ..wire::LookupResourcesRequest::default()
         };
         let request = self.request(RESOURCES, message)?;
-        let answers = self.permissions().lookup_resources(request).await.map_err(|status| unanswered(&status))?;
+        let answers =
+            self.permissions().lookup_resources(request).await.map_err(|status| to_decision_error(&status))?;
         let mut answers = answers.into_inner();
-        let most = page.limit.unwrap_or(PAGE).min(PAGE);
+        let max_results = page.limit.unwrap_or(MAX_PAGE_RESULTS).min(MAX_PAGE_RESULTS);
         let mut found = FoundObjects::default();
         let mut last = None;
         for count in 0.. {
-            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
-            if count == most {
+            let Some(answer) = answers.message().await.map_err(|status| to_decision_error(&status))? else { break };
+            if count == max_results {
                 found.next = last;
                 break;
             }
@@ -243,8 +245,8 @@ impl Decide for GrpcBackend {
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
         let asked = format!("{}#{}@{} {given}", question.resource, question.permission, question.subject_type);
-        let digest = short(blake3::hash(asked.as_bytes()));
-        let (skipped, before, at) = match page.token.as_deref().map(|token| place(token, &digest)) {
+        let digest = short_digest(blake3::hash(asked.as_bytes()));
+        let (skipped, before, at) = match page.token.as_deref().map(|token| parse_page_token(token, &digest)) {
             None => (0, None, self.consistency(&asking.freshness)),
             Some(Some((skipped, before, state))) => {
                 let state = wire::ZedToken { token: state.to_owned() };
@@ -267,25 +269,25 @@ impl Decide for GrpcBackend {
             ..wire::LookupSubjectsRequest::default()
         };
         let request = self.request(SUBJECTS, message)?;
-        let answers = self.permissions().lookup_subjects(request).await.map_err(|status| unanswered(&status))?;
+        let answers = self.permissions().lookup_subjects(request).await.map_err(|status| to_decision_error(&status))?;
         let mut answers = answers.into_inner();
-        let most = page.limit.unwrap_or(PAGE).min(PAGE);
+        let max_results = page.limit.unwrap_or(MAX_PAGE_RESULTS).min(MAX_PAGE_RESULTS);
         let mut passed = blake3::Hasher::new();
         for _ in 0..skipped {
-            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
+            let Some(answer) = answers.message().await.map_err(|status| to_decision_error(&status))? else { break };
             pass(&mut passed, answer.subject.as_ref());
         }
-        if before.is_some_and(|before| short(passed.finalize()) != before) {
+        if before.is_some_and(|before| short_digest(passed.finalize()) != before) {
             const MESSAGE: &str = "access on an earlier page has expired; repeat the request without a token";
             return Err(DecisionError::unavailable(MESSAGE));
         }
         let mut found = FoundObjects::default();
         for count in 0_usize.. {
-            let Some(answer) = answers.message().await.map_err(|status| unanswered(&status))? else { break };
+            let Some(answer) = answers.message().await.map_err(|status| to_decision_error(&status))? else { break };
             found.zookie = zookie(answer.looked_up_at);
-            if count == most {
+            if count == max_results {
                 let until = skipped + count;
-                let before = short(passed.finalize());
+                let before = short_digest(passed.finalize());
                 found.next = Some(format!("{until}.{digest}.{before}.{}", found.zookie));
                 break;
             }
@@ -323,7 +325,7 @@ impl Decide for GrpcBackend {
         };
         let request = self.request(SCHEMA, message)?;
         let mut schemas = SchemaServiceClient::new(self.services.clone()).max_decoding_message_size(usize::MAX);
-        let answer = schemas.reflect_schema(request).await.map_err(|status| unanswered(&status))?;
+        let answer = schemas.reflect_schema(request).await.map_err(|status| to_decision_error(&status))?;
         let definition = answer.into_inner().definitions.into_iter().find(|definition| definition.name == of.as_str());
         let Some(definition) = definition else { return Ok(Vec::new()) };
         let mut names: Vec<String> = definition.permissions.into_iter().map(|permission| permission.name).collect();
@@ -338,7 +340,7 @@ impl Decide for GrpcBackend {
 
 /// The number of results before the page of a token, their digest, and the zookie, if the token belongs to the question
 /// with this digest.
-fn place<'t>(token: &'t str, digest: &str) -> Option<(usize, &'t str, &'t str)> {
+fn parse_page_token<'t>(token: &'t str, digest: &str) -> Option<(usize, &'t str, &'t str)> {
     let (skipped, rest) = token.split_once('.')?;
     let (of, rest) = rest.split_once('.')?;
     let (before, zookie) = rest.split_once('.')?;
@@ -352,7 +354,7 @@ fn pass(passed: &mut blake3::Hasher, subject: Option<&wire::ResolvedSubject>) {
 }
 
 /// The form of a digest in a token.
-fn short(hash: blake3::Hash) -> String {
+fn short_digest(hash: blake3::Hash) -> String {
     hash.to_hex()[..16].to_owned()
 }
 
@@ -386,7 +388,7 @@ fn decision(found: Permissionship, partial: Option<PartialCaveatInfo>) -> Result
 // The meaning of a failed call for clients of another protocol.
 
 /// The reason why a question has no answer, from the status of the call.
-pub(super) fn unanswered(status: &Status) -> DecisionError {
+pub(super) fn to_decision_error(status: &Status) -> DecisionError {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
     let cause = Cause::from_status(status.code(), &reason);
@@ -436,7 +438,7 @@ mod tests {
             E::RateLimited,
             E::Internal,
         ] {
-            assert_eq!(unanswered(&to_status(Error::new(code, "why"))).cause, Cause::from_code(code), "{code:?}");
+            assert_eq!(to_decision_error(&to_status(Error::new(code, "why"))).cause, Cause::from_code(code), "{code:?}");
         }
     }
 }

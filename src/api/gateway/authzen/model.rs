@@ -13,7 +13,7 @@ use quorate_wire::openfga::v1::{
     ReadAuthorizationModelRequest,
 };
 
-use super::backend::{GrpcBackend, context, unanswered};
+use super::backend::{GrpcBackend, context, to_decision_error};
 use crate::openfga::MODEL;
 
 /// The calls that answer such questions.
@@ -51,7 +51,7 @@ impl NamedModel {
     /// Answers questions from one state.
     pub(super) async fn check_all(
         &self,
-        asker: &GrpcBackend,
+        backend: &GrpcBackend,
         questions: Vec<CheckItem>,
         asking: &QuestionContext<'_>,
     ) -> Result<Answers, DecisionError> {
@@ -67,7 +67,7 @@ impl NamedModel {
             correlation_id: at.to_string(),
         };
         // A zookie is passed on as a header.
-        let consistency = match asker.consistency(&asking.freshness).requirement {
+        let consistency = match backend.consistency(&asking.freshness).requirement {
             Some(Requirement::FullyConsistent(_)) => ConsistencyPreference::HigherConsistency,
             Some(Requirement::MinimizeLatency(_)) => ConsistencyPreference::MinimizeLatency,
             Some(Requirement::AtLeastAsFresh(_) | Requirement::AtExactSnapshot(_)) | None => {
@@ -80,8 +80,8 @@ impl NamedModel {
             authorization_model_id: self.id.clone(),
             consistency: consistency.into(),
         };
-        let request = asker.request(CHECKS, message)?;
-        let answer = asker.openfga().batch_check(request).await.map_err(|status| unanswered(&status))?;
+        let request = backend.request(CHECKS, message)?;
+        let answer = backend.openfga().batch_check(request).await.map_err(|status| to_decision_error(&status))?;
         let zookie =
             answer.metadata().get(ZOOKIE).and_then(|zookie| zookie.to_str().ok()).unwrap_or_default().to_owned();
         let mut results = answer.into_inner().result;
@@ -92,12 +92,13 @@ impl NamedModel {
     /// The relations of a type in this model.
     pub(super) async fn relations(
         &self,
-        asker: &GrpcBackend,
+        backend: &GrpcBackend,
         of: &TypeName,
     ) -> Result<Vec<RelationName>, DecisionError> {
         let message = ReadAuthorizationModelRequest { store_id: self.store.to_string(), id: self.id.clone() };
-        let request = asker.request(MODELS, message)?;
-        let answer = asker.openfga().read_authorization_model(request).await.map_err(|status| unanswered(&status))?;
+        let request = backend.request(MODELS, message)?;
+        let answer =
+            backend.openfga().read_authorization_model(request).await.map_err(|status| to_decision_error(&status))?;
         let model = answer.into_inner().authorization_model.unwrap_or_default();
         let definition = model.type_definitions.into_iter().find(|definition| definition.r#type == of.as_str());
         let names = definition.into_iter().flat_map(|definition| definition.relations.into_keys());

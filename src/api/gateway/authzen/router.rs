@@ -12,7 +12,7 @@ use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
 use quorate_runtime::security::ConnectionHandle;
 use tonic::Status;
 
-use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS, unanswered};
+use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS, to_decision_error};
 use super::model;
 use crate::audit::PeerAddress;
 use crate::auth::RequireKey;
@@ -115,7 +115,7 @@ impl AuthZen {
 /// The answer to a refused or incomplete request. The rest of the request may still arrive, so this is the last answer
 /// on its connection.
 fn refusal(status: &Status) -> Response<Body> {
-    let mut response = refuse(unanswered(status)).map(Body::from);
+    let mut response = refuse(to_decision_error(status)).map(Body::from);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }

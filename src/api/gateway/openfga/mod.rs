@@ -1,5 +1,5 @@
-//! The protocol of OpenFGA as JSON over HTTP, with its own paths and formats: `routes` has the paths, `question` parses
-//! requests, `answer` writes answers and errors.
+//! The protocol of OpenFGA as JSON over HTTP, with its own paths and formats: the routes, and the writing of answers and
+//! errors. `question.rs` parses requests.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,7 +18,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use tonic::Status;
 
-use super::dispatch::{Gateway, introduce, last};
+use super::dispatch::{Gateway, add_request_id_and_peer, last};
 use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond};
 use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
@@ -48,7 +48,7 @@ pub(super) fn unknown() -> Response<Body> {
 
 async fn pass(gateway: Gateway, route: Route, names: &RawPathParams, request: Request<Body>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
-    introduce(&mut parts);
+    add_request_id_and_peer(&mut parts);
     let given = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let parse = question::parser(given, query, &parts.method);
