@@ -438,7 +438,11 @@ mod tests {
             E::RateLimited,
             E::Internal,
         ] {
-            assert_eq!(to_decision_error(&to_status(Error::new(code, "why"))).cause, Cause::from_code(code), "{code:?}");
+            assert_eq!(
+                to_decision_error(&to_status(Error::new(code, "why"))).cause,
+                Cause::from_code(code),
+                "{code:?}"
+            );
         }
     }
 }
