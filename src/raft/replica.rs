@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::{ClusterSettings, FloorTable, RunningShadows};
-use crate::election::timeouts;
+use crate::election::{heartbeats, timeouts};
 use crate::enforcement::EnforcementPoints;
 use crate::expiration::ExpirationTask;
 use crate::history_retention::{HistoryOptions, WatermarkTask};
@@ -92,7 +92,7 @@ impl Replica {
     pub async fn open(options: ReplicaOptions, transport: Arc<dyn Transport>) -> Result<Arc<Self>, ReplicaError> {
         let log = LogStore::open(&log_dir(&options.dir))?;
         let state = Arc::new(RocksStore::open(&state_dir(&options.dir), options.store.clone())?);
-        let look_every = options.history.note_every();
+        let look_every = options.history.sample_interval();
         let replica = Self::start(options, log, Arc::clone(&state), transport, Arc::new(SystemClock)).await?;
         let collection = history_retention::collect(state, look_every);
         tokio::spawn(replica.stopping.clone().run_until_cancelled_owned(collection));

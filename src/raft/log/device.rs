@@ -7,7 +7,6 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::ControlFlow;
 
-use super::keys::Record;
 use crate::codec::CodecError;
 
 /// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.

@@ -389,6 +389,8 @@ mod tests {
     use openraft::impls::leader_id_std::LeaderId;
 
     use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
+    use openraft::vote::RaftLeaderId as _;
+
     use super::*;
     use crate::openraft_types::LogId;
 

@@ -131,10 +131,10 @@ impl ReferenceCounts {
             return Ok(());
         }
         for tuple in before {
-            self.touch(batch, source, tuple, CountedTuple::take)?;
+            self.touch(batch, store, state, tuple, CountedTuple::take)?;
         }
         for tuple in after {
-            self.touch(batch, source, tuple, CountedTuple::add)?;
+            self.touch(batch, store, state, tuple, CountedTuple::add)?;
         }
         Ok(())
     }
