@@ -68,7 +68,7 @@ impl HistoryService for History {
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
         let answer = wire::UndoRelationshipsResponse {
-            relationships: tuples.into_iter().map(from_undone).collect(),
+            relationships: tuples.into_iter().map(|(tuple, result)| from_undone(tuple, result)).collect(),
             index: index.index(),
             write: record.map(from_record),
             cursor: cursor.unwrap_or_default(),
@@ -116,7 +116,7 @@ fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wir
     }
 }
 
-fn from_undone((tuple, result): (Tuple, UndoResult)) -> wire::UndoneRelationship {
+fn from_undone(tuple: Tuple, result: UndoResult) -> wire::UndoneRelationship {
     let (result, detail) = match result {
         UndoResult::Restored => (wire::UndoResult::Restored, String::new()),
         UndoResult::Deleted => (wire::UndoResult::Deleted, String::new()),

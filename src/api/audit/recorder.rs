@@ -102,7 +102,7 @@ impl Recorder {
         if method.kind == CallKind::Reports && !has_ended(response.headers()) {
             return Ok(open.follow(response));
         }
-        let ending = CallOutcome::from_headers(response.headers(), method.is_plain());
+        let ending = CallOutcome::from_headers(response.headers(), method.fails_without_effect());
         match open.end(ending.clone()).await {
             Err(AuditWriteFailed) if matches!(ending.outcome, Outcome::Done | Outcome::Partly) => {
                 Ok(unrecorded_effect())
@@ -284,9 +284,9 @@ impl CallOutcome {
         Self { outcome: Outcome::Unknown, code: "CANCELLED", reason: None }
     }
 
-    /// Reads the result from the trailers, or from the headers of an answer without a body. `is_plain` means that a
+    /// Reads the result from the trailers, or from the headers of an answer without a body. `fails_without_effect` means that a
     /// failed call had no effect unless its error says otherwise.
-    pub(super) fn from_headers(headers: &HeaderMap, is_plain: bool) -> Self {
+    pub(super) fn from_headers(headers: &HeaderMap, fails_without_effect: bool) -> Self {
         let status = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
         let Some(status) = status else { return Self { outcome: Outcome::Done, code: "OK", reason: None } };
         let details = status.get_details_error_info();
@@ -297,7 +297,7 @@ impl CallOutcome {
             Some(Effect::Unknown) => Outcome::Unknown,
             Some(Effect::Partial) => Outcome::Partly,
             Some(Effect::None) => Outcome::Refused,
-            None if is_plain => Outcome::Refused,
+            None if fails_without_effect => Outcome::Refused,
             None => Outcome::Failed,
         };
         Self { outcome, code: code_name(status.code()), reason }
@@ -534,9 +534,9 @@ mod tests {
 
     #[test]
     fn an_outcome_is_what_the_client_was_told() {
-        let of = |error: Error, is_plain| {
+        let of = |error: Error, fails_without_effect| {
             let headers = to_status(error).into_http::<()>().headers().clone();
-            CallOutcome::from_headers(&headers, is_plain)
+            CallOutcome::from_headers(&headers, fails_without_effect)
         };
         let cases = [
             (ErrorCode::PreconditionFailed, true, Outcome::Refused),
@@ -546,8 +546,8 @@ mod tests {
             (ErrorCode::OutcomeUnknown, false, Outcome::Unknown),
             (ErrorCode::Internal, true, Outcome::Unknown),
         ];
-        for (code, is_plain, expected) in cases {
-            assert_eq!(of(Error::new(code, "why"), is_plain).outcome, expected, "{code:?}");
+        for (code, fails_without_effect, expected) in cases {
+            assert_eq!(of(Error::new(code, "why"), fails_without_effect).outcome, expected, "{code:?}");
         }
         let unavailable = Error::new(ErrorCode::Unavailable, "nothing was changed: why");
         assert_eq!(of(unavailable.clone(), false).outcome, Outcome::Failed, "the words do not count");

@@ -141,7 +141,7 @@ impl Method {
     }
 
     /// Whether a failed call had no effect, unless its error says otherwise. A change to the cluster may have begun.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn fails_without_effect(&self) -> bool {
         !self.is_administration()
     }
 }

@@ -112,7 +112,7 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
         let looks = [Scope::Read, Scope::Edge].contains(&needed(&path(call))) || READ_ONLY.contains(&call.1);
         assert_eq!(method.changes(), !looks, "{call:?}");
         // Except in the service for operators, a failed call has begun nothing.
-        assert_eq!(method.is_plain(), call.0 != "quorate.v1.ClusterService", "{call:?}");
+        assert_eq!(method.fails_without_effect(), call.0 != "quorate.v1.ClusterService", "{call:?}");
     }
 }
 

@@ -282,11 +282,12 @@ pub(super) fn to_read(source: SourceName, request: wire::ReadSourceRowsRequest) 
 
 pub(super) fn from_page(RowPage { rows, more, position }: RowPage) -> wire::ReadSourceRowsResponse {
     let last = rows.last().filter(|_| more).map(|(name, _)| name.as_str().as_bytes().to_vec());
-    let rows = rows.into_iter().map(from_row).collect();
+    let rows = rows.into_iter().map(|(name, row)| from_row(name, row)).collect();
     wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position }
 }
 
-fn from_row((name, Row { round: _, version, state, content }): (RowName, Row)) -> wire::SourceRow {
+fn from_row(name: RowName, row: Row) -> wire::SourceRow {
+    let Row { round: _, version, state, content } = row;
     let (shown, tuples, why) = match state {
         RowState::Applied(tuples) => (wire::RowState::Applied, tuples, None),
         RowState::Unaccepted { tuples, reason, since } => {
