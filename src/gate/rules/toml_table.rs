@@ -280,3 +280,21 @@ pub(super) fn place(text: &str, at: usize) -> (usize, usize) {
     let line_begins = before.rfind('\n').map_or(0, |end| end + 1);
     (before.matches('\n').count() + 1, before[line_begins..].chars().count() + 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proxy_is_for_discovery_only() {
+        const DISCOVERY: &str = "discovery = true\nissuer = \"https://idp.test\"\naudience = \"app\"\n";
+        let read_proxy = |text: &str| {
+            let settings = read_jwt_settings(Some(Table::parse(text).expect("TOML")), false);
+            settings.map(|settings| settings.proxy).map_err(|error| error.message)
+        };
+        assert_eq!(read_proxy(DISCOVERY), Ok(None));
+        assert_eq!(read_proxy(&format!("{DISCOVERY}proxy = \"environment\"")), Ok(Some(Proxy::Environment)));
+        assert!(read_proxy(&format!("{DISCOVERY}proxy = \"http://localhost:80800\"")).is_err());
+        assert!(read_proxy("proxy = \"environment\"").is_err_and(|message| message.contains("discovery")));
+    }
+}
