@@ -51,13 +51,13 @@ pub(super) struct Batches<S, T> {
 impl<R: std::io::BufRead, T: Line> Batches<Lines<R, T>, T> {
     /// Creates batches of at most `size` relationships, one a line, after skipping the first `skip` lines.
     pub(super) fn new(input: R, size: usize, repeats: Duplicates, skip: u64) -> Self {
-        Self::new(Lines::new(input, skip), size, repeats, skip)
+        Self::from_records(Lines::new(input, skip), size, repeats, skip)
     }
 }
 
 impl<S: Records<Item = T>, T: Line> Batches<S, T> {
     /// Creates batches of at most `size` records. `records` must already omit the first `skip` lines.
-    pub(super) fn new(records: S, size: usize, repeats: Duplicates, skip: u64) -> Self {
+    pub(super) fn from_records(records: S, size: usize, repeats: Duplicates, skip: u64) -> Self {
         assert!(size > 0, "an empty batch would never end");
         Self { item: PhantomData, records, size, repeats, skip, failed: None, ended: false }
     }

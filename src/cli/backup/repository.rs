@@ -18,7 +18,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_io::atomic_file::{self, Access, Durability};
+use quorate_io::atomic_file::{self, Durability};
 
 use super::manifest::{self, Manifest};
 use super::object::{IncomingFile, failed, read_checked, sync_folder};
@@ -280,7 +280,7 @@ fn names(folder: &Path) -> Result<Vec<String>, Failure> {
 /// Writes a file under a temporary name and renames it, so that it never exists incompletely.
 fn write_durably(path: &Path, text: &str) -> Result<(), Failure> {
     let beside = path.with_extension("new");
-    atomic_file::replace(path, &beside, text.as_bytes(), Access::Umask, Durability::Content)
+    atomic_file::replace(path, &beside, text.as_bytes(), atomic_file::Access::Umask, Durability::Content)
         .map_err(failed("write", path))?;
     path.parent().map_or(Ok(()), sync_folder)
 }

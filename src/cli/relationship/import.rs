@@ -101,7 +101,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.
     let mut interrupt = Interrupt::listen()?;
-    let batches = Batches::new(records, usize::from(args.batch), Duplicates::Drop, args.skip);
+    let batches = Batches::from_records(records, usize::from(args.batch), Duplicates::Drop, args.skip);
     let in_flight = usize::from(args.in_flight);
     let cluster = &cluster;
     let values = &ValueSpeller::new(connection);

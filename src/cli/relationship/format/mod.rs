@@ -305,7 +305,7 @@ mod tests {
             let path = folder.path().join(name);
             std::fs::write(&path, text).expect("writable");
             let records = open(&path, None, None, 0).expect("readable").records;
-            let mut batches = Batches::new(records, 10, Duplicates::Drop, 0);
+            let mut batches = Batches::from_records(records, 10, Duplicates::Drop, 0);
             let batch = batches.next().expect("one is valid").expect("one is valid");
             assert_eq!((batch.items.len(), batch.last_line), (1, 2), "{name}");
             let error = batches.next().expect("the fault").expect_err("the fault");
