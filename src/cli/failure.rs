@@ -88,11 +88,6 @@ impl Failure {
         Self::with_exit(Exit::Usage, message)
     }
 
-    /// A write may or may not have taken effect.
-    pub(super) fn unknown(message: impl Into<String>) -> Self {
-        Self::with_exit(Exit::Unknown, message)
-    }
-
     /// Adds a hint about what to do.
     #[must_use]
     pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
