@@ -16,7 +16,7 @@ const MIN_THREADS: usize = 4;
 /// part of this. Untouched stack costs no memory.
 const STACK_BYTES: usize = 4 << 20;
 /// For what still runs when the command is done.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     let invocation = match Invocation::parse(std::env::args_os()) {
@@ -38,6 +38,6 @@ fn main() -> ExitCode {
     let code = invocation.run(&runtime);
     // The databases must be closed before the process ends: the end of a C++ program takes its locks apart, and a thread
     // that still uses them would crash. But nothing that never returns may hold up the end for ever.
-    runtime.shutdown_timeout(SHUTDOWN_PATIENCE);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     code
 }

@@ -110,8 +110,8 @@ pub use snapshot::{SnapshotError, SnapshotProgress};
 pub use sources::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
     RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
-    SourceReport, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources, tombstones,
-    unapplied_rows, unsent_rows,
+    SourceReport, SourceRows, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources,
+    tombstones, unapplied_rows, unsent_rows,
 };
 pub use state_machine::AppliedMark;
 pub use status::{MemberStatus, ReplicaStatus, Role};

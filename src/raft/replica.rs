@@ -36,7 +36,7 @@ use crate::replica_error::{ReplicaError, cause_of};
 use crate::replica_options::{NodeIdentity, ReplicaOptions};
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::{AppliedMark, Raft, StateMachine};
-use crate::status::ReplicaStatus;
+use crate::status::{LocalStatus, ReplicaStatus};
 use crate::{
     CommandBody, NodeAddress, Outcome, SourceSummary, blocking, enforcement, graph_loader, history_retention, identity,
     read_index, suspension_expiry,
@@ -372,9 +372,9 @@ impl Replica {
         let fsyncs = self.counters.fsyncs.load(Ordering::Relaxed);
         let [graph, graph_relationships] = self.graphs.size().map(|size| size as u64);
         let footprint = Footprint { graph, graph_relationships, ..self.store.footprint() };
-        let state = (self.store.oldest(), *self.applied.borrow(), footprint);
+        let oldest = self.store.oldest();
+        let applied = *self.applied.borrow();
         let removed = *self.peers.removed().borrow();
-        let about = (self.settings(), self.peers.announcement().levels);
         let too_far = self.too_far().map(|found| WarningKind::TooFar.says(found));
         let kept = self.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
         let not_made =
@@ -382,8 +382,18 @@ impl Replica {
         let wrong_clock = self.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
         let gone = removed.then(|| WarningKind::Removed.says(REMOVED));
         let warnings = gone.into_iter().chain(too_far).chain(kept).chain(not_made).chain(wrong_clock).collect();
-        let reach = (self.peers.round_trips(), warnings);
-        let mut status = ReplicaStatus::new(self.lineage(), removed, &metrics, state, about, reach, (entries, fsyncs));
+        let local = LocalStatus {
+            oldest,
+            applied,
+            store: footprint,
+            settings: self.settings(),
+            supported: self.peers.announcement().levels,
+            round_trips: self.peers.round_trips(),
+            warnings,
+            log_entries_appended: entries,
+            log_fsyncs: fsyncs,
+        };
+        let mut status = ReplicaStatus::new(self.lineage(), removed, &metrics, local);
         status.warn_of_silence(self.election_timeout());
         status
     }

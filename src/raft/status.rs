@@ -92,6 +92,19 @@ pub struct ReplicaStatus {
     pub warnings: Vec<Warning>,
 }
 
+/// The parts of a [`ReplicaStatus`] that openraft's metrics lack.
+pub(crate) struct LocalStatus {
+    pub(crate) oldest: Revision,
+    pub(crate) applied: AppliedMark,
+    pub(crate) store: Footprint,
+    pub(crate) settings: Arc<ClusterSettings>,
+    pub(crate) supported: SupportedLevels,
+    pub(crate) round_trips: RoundTrips,
+    pub(crate) warnings: Vec<Warning>,
+    pub(crate) log_entries_appended: u64,
+    pub(crate) log_fsyncs: u64,
+}
+
 impl ReplicaStatus {
     /// Adds a warning if this node leads and has not heard from a majority within `lease`.
     pub(crate) fn warn_of_silence(&mut self, lease: Duration) {
@@ -105,15 +118,18 @@ impl ReplicaStatus {
         }
     }
 
-    pub(crate) fn new(
-        lineage: u64,
-        removed: bool,
-        metrics: &RaftMetrics<TypeConfig>,
-        (oldest, applied, store): (Revision, AppliedMark, Footprint),
-        (settings, supported): (Arc<ClusterSettings>, SupportedLevels),
-        (round_trips, warnings): (RoundTrips, Vec<Warning>),
-        (log_entries_appended, log_fsyncs): (u64, u64),
-    ) -> Self {
+    pub(crate) fn new(lineage: u64, removed: bool, metrics: &RaftMetrics<TypeConfig>, local: LocalStatus) -> Self {
+        let LocalStatus {
+            oldest,
+            applied,
+            store,
+            settings,
+            supported,
+            round_trips,
+            warnings,
+            log_entries_appended,
+            log_fsyncs,
+        } = local;
         let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();

@@ -38,7 +38,9 @@ fn rows(epoch: u64, from: u64, to: u64, changes: Vec<RowChange>) -> IngestReques
     let position = |at: u64| at.to_be_bytes().to_vec();
     let source = "crm".to_owned();
     let holder = "one".to_owned();
-    let (from, to, complete_to) = (position(from), position(to), to);
+    let complete_to = to;
+    let from = position(from);
+    let to = position(to);
     IngestRequest { source, epoch, holder, from, to, changes, complete_to, ..Default::default() }
 }
 

@@ -62,7 +62,8 @@ impl Clients {
     pub async fn create(&self, name: &str) -> Option<StoreRecord> {
         let name = StoreName::new(name).expect("valid");
         while !self.common.lock().stop {
-            let (name, called) = (name.clone(), StoreRef::Name(name.clone()));
+            let name = name.clone();
+            let called = StoreRef::Name(name.clone());
             let request: Request = Box::new(move |services| {
                 async move {
                     let call = call(StoreId::DEFAULT, StalenessBound::None);

@@ -86,7 +86,8 @@ pub(super) async fn followed(stage: &RunContext, lasts: Duration, luck: u64) -> 
     let lasts = lasts.max(LONGER_THAN_A_LEASE);
     let (_, now) = tokio::join!(stage.wait(lasts), tokio::time::timeout(lasts + LAST_LOOK, moved));
     node.resume();
-    let (now, has_moved) = (now.as_ref().ok(), now.is_ok());
+    let has_moved = now.is_ok();
+    let now = now.as_ref().ok();
     let detail = json!({ "edge": edge, "then followed": now });
     Injection { nodes: vec![victim], effective: Some(ran && has_moved), detail }
 }

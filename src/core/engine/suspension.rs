@@ -257,10 +257,10 @@ mod tests {
         let context = Default::default();
         let item = CheckItem { resource, permission, subject: subject("user:tom"), context };
         let now = TimestampMs(0);
-        let room = ExplanationLimits { nodes: 10, bytes: 1000 };
+        let explanation_limits = ExplanationLimits { nodes: 10, bytes: 1000 };
         let suspended = &fixture.check_context.suspended;
         let (outcome, why) =
-            explain(&fixture.plan, &*fixture.view, &item, now, suspended, &fixture.budget, room).unwrap();
+            explain(&fixture.plan, &*fixture.view, &item, now, suspended, &fixture.budget, explanation_limits).unwrap();
         assert_eq!(
             (outcome.decision, why.root.verdict, why.suspended),
             (Decision::Denied, Verdict::False, Some(START))

@@ -6,63 +6,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde_json::Value as Json;
-
+use super::call::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
 use super::{AllowedSubject, Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
 use crate::caveat::{ArgumentValue, ParameterType, ValueType};
-use crate::model::{CaveatName, RelationName, TypeName};
-
-/// The type of an attribute.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AttributeType {
-    /// The type of its values.
-    pub value: ValueType,
-    /// Whether it has several values, which reach a caveat as a sorted list.
-    pub is_set: bool,
-}
-
-/// A part of a permission that attributes decide.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Call {
-    /// `public`, `subject.admin`: an attribute of type `bool`, which stands for itself.
-    Flag(AttributeRef),
-    /// `cleared(subject.clearance, level)`.
-    Caveat {
-        /// The caveat.
-        name: CaveatName,
-        /// The name of each parameter with its argument, in the order of the text.
-        arguments: Vec<(String, Argument)>,
-    },
-}
-
-/// What a parameter gets in a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Argument {
-    /// A stored value.
-    Attribute(AttributeRef),
-    /// `context.name`: a value of the request.
-    Context(String),
-    /// A value in the text.
-    Constant(Json),
-}
-
-/// An attribute as a permission names it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AttributeRef {
-    /// Whose it is.
-    pub holder: AttributeHolder,
-    /// Its name.
-    pub name: RelationName,
-}
-
-/// Whose attribute a permission reads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AttributeHolder {
-    /// The object whose definition has the permission.
-    Object,
-    /// The subject in the question. A userset has no attributes.
-    Subject,
-}
+use crate::model::{RelationName, TypeName};
 
 impl AttributeType {
     /// The type that can stand for itself in a permission, and is false where nothing is stored.

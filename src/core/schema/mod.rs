@@ -4,6 +4,7 @@
 //! Knows nothing of storage or wire formats.
 
 mod attributes;
+mod call;
 mod caveat_text;
 pub mod compatibility;
 mod dependencies;
@@ -20,7 +21,7 @@ mod tuple_validation;
 mod validate;
 mod warnings;
 
-pub use attributes::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
+pub use call::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
 pub use compatibility::matters;
 pub use dependencies::{MemberRef, computable, dependencies, subject_types};
 pub use diff::{SchemaChange, diff};

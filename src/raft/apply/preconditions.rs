@@ -113,9 +113,9 @@ pub(super) fn unexpired_deletions(
     let mut more = false;
     view.tuples().scan(&delete.filter, None, &mut |row| {
         let is_over = row.tuple.qualifiers.expired(now);
-        let (into, room) =
+        let (into, remaining) =
             if is_over { (&mut expired, DeleteTuples::MAX_EXPIRED_PER_DELETION) } else { (&mut living, limit) };
-        if into.len() < room {
+        if into.len() < remaining {
             into.push(row.tuple);
         } else if delete.allow_partial || !is_over {
             more = true;
@@ -201,9 +201,9 @@ pub(super) fn deletions(
     if too_many {
         return Ok(None);
     }
-    let room = limit - tuples.len();
-    partial |= expired.len() > room;
-    tuples.extend(expired.into_iter().take(room));
+    let remaining = limit - tuples.len();
+    partial |= expired.len() > remaining;
+    tuples.extend(expired.into_iter().take(remaining));
     let count = tuples.len() as u64;
     Ok(Some(DeletionBatch { tuples, count, partial }))
 }

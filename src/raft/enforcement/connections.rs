@@ -105,7 +105,8 @@ impl LocalPoints {
 
     /// The points that still have to confirm more, each with the required index.
     fn behind(&self, awaited: &[(StoreId, Revision)]) -> Vec<(LocalPoint, u64)> {
-        let (points, mut behind) = (self.points.lock(), Vec::new());
+        let points = self.points.lock();
+        let mut behind = Vec::new();
         for (store, at) in awaited {
             let here = points.values().filter(|known| known.store == *store && !known.is_gone);
             behind.extend(here.filter(|known| known.decides_by() < at.index()).map(|it| (it.clone(), at.index())));

@@ -387,10 +387,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
 mod tests {
     use openraft::EntryPayload;
     use openraft::impls::leader_id_std::LeaderId;
-
-    use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use openraft::vote::RaftLeaderId as _;
 
+    use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use super::*;
     use crate::openraft_types::LogId;
 

@@ -139,10 +139,10 @@ impl Replica {
 
     fn start_transfer(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
         let (outcome, new) = self.delegations().begin(&asked);
-        if let Some(tell) = new {
+        if let Some(outcome_sender) = new {
             let replica = Arc::clone(self);
             self.run_beside(async move {
-                tell.send_replace(Some(replica.send_covering(&asked).await));
+                outcome_sender.send_replace(Some(replica.send_covering(&asked).await));
             });
         }
         outcome
@@ -200,9 +200,9 @@ impl ActiveDelegations {
         if let Some(known) = delegations.get(&asked.to).filter(|known| known.asked == *asked) {
             return (known.outcome.clone(), None);
         }
-        let (tell, outcome) = watch::channel(None);
+        let (outcome_sender, outcome) = watch::channel(None);
         delegations.insert(asked.to, ActiveDelegation { asked: asked.clone(), outcome: outcome.clone() });
-        (outcome, Some(tell))
+        (outcome, Some(outcome_sender))
     }
 
     /// Removes the errand with this outcome, if it is still the current one for the receiver.

@@ -69,14 +69,25 @@ fn numbered(kind: u8, number: u64, rest: &str) -> Vec<u8> {
 }
 
 /// The prefix of all keys of one kind that a source has.
+/// Where the rows of one source are stored.
+#[derive(Clone, Copy)]
+pub struct SourceRows<'a> {
+    /// The key-value tables of all stores.
+    pub key_values: &'a dyn KeyValues,
+    /// The store of the source.
+    pub store: StoreId,
+    /// The number of the source.
+    pub number: u64,
+}
+
 fn beginning(kind: u8, number: u64) -> Vec<u8> {
     numbered(kind, number, "")
 }
 
 /// Visits the keys, without their prefix, and the values of one kind that a source has; after `after` if it is given.
 fn visit(
-    (key_values, store): (&dyn KeyValues, StoreId),
-    (kind, number): (u8, u64),
+    SourceRows { key_values, store, number }: SourceRows<'_>,
+    kind: u8,
     after: Option<&str>,
     visit: &mut dyn FnMut(&str, &[u8]) -> Flow,
 ) -> Result<(), StoreError> {
@@ -103,27 +114,25 @@ fn to_row(text: &str) -> Result<RowName, StoreError> {
 
 /// Visits the rows of a source in order, after `after` if it is given.
 pub(super) fn visit_rows(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: SourceRows<'_>,
     after: Option<&str>,
     then: &mut dyn FnMut(RowName, &[u8]) -> Flow,
 ) -> Result<(), StoreError> {
-    let (key_values, store, number) = place;
-    visit((key_values, store), (ROW, number), after, &mut |rest, value| then(to_row(rest)?, value))
+    visit(source_rows, ROW, after, &mut |rest, value| then(to_row(rest)?, value))
 }
 
 /// Visits the rows of a source that are not applied, in order, after `after` if it is given.
 pub(super) fn visit_unapplied(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: SourceRows<'_>,
     after: Option<&str>,
     then: &mut dyn FnMut(RowName) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let (key_values, store, number) = place;
-    visit((key_values, store), (UNAPPLIED, number), after, &mut |rest, _| Ok(then(to_row(rest)?)))
+    visit(source_rows, UNAPPLIED, after, &mut |rest, _| Ok(then(to_row(rest)?)))
 }
 
 /// Returns at most `max_count` rows of a source that were deleted before `until`, the oldest deletions first.
 pub(super) fn deleted_before(
-    (key_values, store, number): (&dyn KeyValues, StoreId, u64),
+    SourceRows { key_values, store, number }: SourceRows<'_>,
     until: TimestampMs,
     max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
@@ -145,7 +154,7 @@ pub(super) fn deleted_before(
 
 /// Returns at most `max_count` keys that a source without rows still has, other than its own.
 pub fn leftovers(
-    (key_values, store, number): (&dyn KeyValues, StoreId, u64),
+    SourceRows { key_values, store, number }: SourceRows<'_>,
     max_count: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut found = Vec::new();

@@ -14,8 +14,8 @@ pub use command::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, RowChange, RowUpdate, SourceBound, SourceChange, SourceRefusal,
     SourceReport, SweepStep,
 };
-pub use keys::leftovers;
 pub(super) use keys::{SourceKey, is_leftover};
+pub use keys::{SourceRows, leftovers};
 pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
 pub(super) use row::{put_qualifiers, take_qualifiers};
 pub use state::{

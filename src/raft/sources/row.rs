@@ -299,17 +299,17 @@ pub fn find_row(
 
 /// Visits the rows of the source with this number in order, after `after` if it is given, until `visit` breaks.
 pub fn rows(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: keys::SourceRows<'_>,
     after: Option<&str>,
     visit: &mut dyn FnMut(RowName, Row) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    keys::visit_rows(place, after, &mut |name, bytes| Ok(visit(name, Row::decode(bytes)?)))
+    keys::visit_rows(source_rows, after, &mut |name, bytes| Ok(visit(name, Row::decode(bytes)?)))
 }
 
 /// Returns existing rows that were not sent in this round, after `after` if it is given. Also returns the row to
 /// continue after, if the limit of found or visited rows was reached.
 pub fn unsent_rows(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: keys::SourceRows<'_>,
     after: Option<&str>,
     round: u64,
     max_count: usize,
@@ -319,7 +319,7 @@ pub fn unsent_rows(
     let mut last = None;
     let mut bytes = 0;
     let mut looked = 0;
-    keys::visit_rows(place, after, &mut |name, record| {
+    keys::visit_rows(source_rows, after, &mut |name, record| {
         looked += 1;
         if is_unsent(record, round)? {
             bytes += record.len();
@@ -349,12 +349,12 @@ fn corrupt(record: &[u8]) -> StoreError {
 
 /// Returns the names of at most `max_count` rows that are not applied.
 pub fn unapplied_rows(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: keys::SourceRows<'_>,
     after: Option<&str>,
     max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
     let mut found = Vec::new();
-    keys::visit_unapplied(place, after, &mut |name| {
+    keys::visit_unapplied(source_rows, after, &mut |name| {
         found.push(name);
         if found.len() < max_count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;

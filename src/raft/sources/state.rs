@@ -253,11 +253,11 @@ pub fn sources(key_values: &dyn KeyValues, store: StoreId) -> Result<Vec<(Source
 
 /// Returns at most `max_count` rows that were deleted before `until`, the oldest deletions first.
 pub fn tombstones(
-    place: (&dyn KeyValues, StoreId, u64),
+    source_rows: keys::SourceRows<'_>,
     until: TimestampMs,
     max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
-    keys::deleted_before(place, until, max_count)
+    keys::deleted_before(source_rows, until, max_count)
 }
 
 // The status of a source, for operators.

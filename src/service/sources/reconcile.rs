@@ -346,7 +346,11 @@ impl SourceService {
         let find = move || {
             let (from, after) = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
-                    let place = (views.key_values(), call.store, state.number);
+                    let place = quorate_raft::SourceRows {
+                        key_values: views.key_values(),
+                        store: call.store,
+                        number: state.number,
+                    };
                     let after = after.as_ref().map(RowName::as_str);
                     let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };

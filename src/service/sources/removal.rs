@@ -69,7 +69,7 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = *number;
         let find = move || {
-            let place = (views.key_values(), call.store, number);
+            let place = quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
             let mut rows: Vec<RowName> = Vec::new();
             let mut relationships: usize = 0;
             quorate_raft::rows(place, None, &mut |name, row| {

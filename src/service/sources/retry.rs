@@ -118,7 +118,11 @@ impl SourceService {
             let key_values = views.key_values();
             let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
             let mut relationships = 0;
-            for name in quorate_raft::unapplied_rows((key_values, call.store, number), None, max_allowed)? {
+            for name in quorate_raft::unapplied_rows(
+                quorate_raft::SourceRows { key_values, store: call.store, number },
+                None,
+                max_allowed,
+            )? {
                 if !within(&name) {
                     tried.all = false;
                     continue;
@@ -159,7 +163,8 @@ impl SourceService {
             let Some(state) = quorate_raft::find_source(views.key_values(), call.store, &name)? else {
                 return Ok(Vec::new());
             };
-            let place = (views.key_values(), call.store, state.number);
+            let place =
+                quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number: state.number };
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
             for name in quorate_raft::tombstones(place, TimestampMs(until), 1)? {
                 let row = quorate_raft::find_row(views.key_values(), call.store, state.number, &name)?;

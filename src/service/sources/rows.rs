@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
-use quorate_core::model::{Error, ErrorCode, RowName, SourceName, StoreId, limits};
-use quorate_storage::store::KeyValues;
+use quorate_core::model::{Error, ErrorCode, RowName, SourceName, limits};
 
 use super::{Row, SourceService, SourceState};
 use crate::Call;
@@ -53,7 +52,7 @@ impl SourceService {
             let views = Arc::clone(self.backend.views()?);
             let read = move || {
                 let SourceState { number, position, .. } = state;
-                let place = (views.key_values(), call.store, number);
+                let place = quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
                 let (rows, more) = if !request.named.is_empty() {
                     (named(place, &request.named)?, false)
                 } else if request.only_unapplied {
@@ -68,13 +67,11 @@ impl SourceService {
     }
 }
 
-/// The location of a source's rows: the key-values, the store, and the number of the source.
-type RowLocation<'a> = (&'a dyn KeyValues, StoreId, u64);
-
-fn named((key_values, store, number): RowLocation<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
+fn named(place: quorate_raft::SourceRows<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
     let mut found = Vec::new();
     for name in names {
-        let row = quorate_raft::find_row(key_values, store, number, name)?.filter(|row| row.state.is_there());
+        let row = quorate_raft::find_row(place.key_values, place.store, place.number, name)?
+            .filter(|row| row.state.is_there());
         found.extend(row.map(|row| (name.clone(), row)));
     }
     Ok(found)
@@ -87,7 +84,7 @@ fn begin(request: &ReadRows) -> Option<String> {
     after.or_else(|| request.table.as_ref().map(|table| format!("{table}\0")).filter(|_| !request.only_unapplied))
 }
 
-fn all(place: RowLocation<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+fn all(place: quorate_raft::SourceRows<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let mut found = Vec::new();
     let mut more = false;
     quorate_raft::rows(place, begin(request).as_deref(), &mut |name, row| {
@@ -106,7 +103,7 @@ fn all(place: RowLocation<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)
     Ok((found, more))
 }
 
-fn unapplied(place: RowLocation<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+fn unapplied(place: quorate_raft::SourceRows<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
     let mut names = quorate_raft::unapplied_rows(place, begin(request).as_deref(), max_allowed)?;
     names.retain(|name| request.table.as_ref().is_none_or(|table| name.table() == table));

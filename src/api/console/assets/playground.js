@@ -84,7 +84,7 @@ class Playground {
     root.classList.add("broad", "playground");
     root.append(
       h("h1", {}, "Playground"),
-      h("p", { class: "lead" }, "Try a schema with relationships of your own. The node judges them in memory, and keeps nothing."),
+      h("p", { class: "lead" }, "Try a schema with relationships of your own. The node evaluates them in memory, and keeps nothing."),
       h("div", { class: "tools" },
         h("label", { for: "play-language" }, "Language"),
         this.language,
@@ -223,7 +223,7 @@ class Playground {
     const steps = [
       ["Run these tests, as your CI can.", `validate ${whole}`],
       ["Compare with the live schema, and find relationships that would not fit.", `schema diff ${schema}${store}`],
-      ["Judge live checks by both, without changing an answer.", `schema shadow start ${schema}${store}`],
+      ["Evaluate live checks with both, without changing an answer.", `schema shadow start ${schema}${store}`],
       ["Write it.", `schema write ${schema}${store}`],
     ];
     const named = schemaFileOf(this.draft);

@@ -38,22 +38,25 @@ impl<'a> SubjectChecks<'a> {
         subject: &'a SubjectRef,
         check_context: &'a CheckContext,
     ) -> Result<Self, CheckError> {
-        Ok(Self::of(plan, view, (subject, kind(plan, subject)?), check_context))
+        Ok(Self::with_kind(plan, view, subject, kind(plan, subject)?, check_context))
     }
 
     /// The same for a subject whose kind is known.
-    pub(super) fn of(
+    pub(super) fn with_kind(
         plan: &'a Plan,
         view: &'a dyn TupleReader,
-        (subject, kind): (&'a SubjectRef, SubjectKind),
+        subject: &'a SubjectRef,
+        kind: SubjectKind,
         check_context: &'a CheckContext,
     ) -> Self {
         Self { plan, view, subject, kind, check_context, evaluation: None }
     }
 
     /// Resets for another subject and context; reuses allocations, keeps no results.
-    pub(super) fn turn_to(&mut self, (subject, kind): (&'a SubjectRef, SubjectKind), check_context: &'a CheckContext) {
-        (self.subject, self.kind, self.check_context) = (subject, kind, check_context);
+    pub(super) fn turn_to(&mut self, subject: &'a SubjectRef, kind: SubjectKind, check_context: &'a CheckContext) {
+        self.subject = subject;
+        self.kind = kind;
+        self.check_context = check_context;
         if let Some(evaluation) = &mut self.evaluation {
             evaluation.turn_to(subject, kind);
             evaluation.reader.conditions = QualifierEvaluator::new(self.plan, check_context);

@@ -119,10 +119,10 @@ impl<'a> Evaluation<'a> {
         object: &ObjectId,
         verdict: Verdict,
         budget: &Budget,
-        room: ExplanationLimits,
+        explanation_limits: ExplanationLimits,
     ) -> Explanation {
         let root = Node { member, object: self.reader.objects.intern(object), mode: TruthBound::Certain };
-        let mut builder = ExplanationBuilder::new(room);
+        let mut builder = ExplanationBuilder::new(explanation_limits);
         let mut root = match self.decide(member, object, budget) {
             Ok(_) => self.proof(root, verdict, &mut builder),
             Err(_) => {

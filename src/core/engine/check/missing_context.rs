@@ -26,7 +26,7 @@ const MAX_SHARED_PARAMETERS: usize = 16;
 /// they were evaluated.
 #[derive(Default)]
 struct ConditionalTuples {
-    ways: Vec<(Node, Option<usize>)>,
+    edges_taken: Vec<(Node, Option<usize>)>,
     open: Vec<Qualifiers>,
     places: HashMap<CaveatUse, usize>,
 }
@@ -43,7 +43,7 @@ impl ConditionalTuples {
                 self.open.len() - 1
             }
         });
-        self.ways.push((to, place));
+        self.edges_taken.push((to, place));
     }
 }
 
@@ -140,7 +140,7 @@ impl<'a> Evaluation<'a> {
 
     fn missing_in_leads(&mut self, leads: ConditionalTuples, walk: &mut Walk) -> Result<(), CheckError> {
         let mut asked = vec![false; leads.open.len()];
-        for (to, open) in leads.ways {
+        for (to, open) in leads.edges_taken {
             let value = self.value(to)?;
             if value == Verdict::False {
                 continue;

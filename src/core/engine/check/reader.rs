@@ -1,16 +1,21 @@
-//! Reads the tuples for single steps: a point look-up, the usersets of a relation, the objects that an arrow leads to.
+//! Reads the tuples for single steps: a point look-up, the usersets of a relation, the objects that an arrow leads to. Finds
+//! one of many waiting nodes from the subject's side, instead of asking each.
 //!
 //! Every tuple looked up or visited is counted against the budget. A tuple that its relation does not admit, or that
 //! has expired, is ignored; for any other, the verdict on its caveat is reported. Knows nothing of earlier results.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use foldhash::HashMap;
+use foldhash::{HashSet, HashSetExt};
 
 use super::memo::Subject;
+use super::memo::SubjectMemo;
 use super::node::{Node, ObjectInterner, ObjectIx};
 use super::qualifiers::QualifierEvaluator;
+use super::reverse_scan::REVERSE_SCAN_THRESHOLD;
 use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, ReverseScans};
 use crate::engine::CheckError;
 use crate::engine::budget::Meter;
@@ -352,4 +357,40 @@ fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx,
     objects
         .intern_text(row.subject_id)
         .map_err(|error| CheckError::Store(StoreError::Corrupt { place: "tuples", what: error.to_string() }))
+}
+
+/// The index of the first waiting node that the subject has because a tuple without a caveat names it there, as far as
+/// reading from the subject's side shows. If only a few nodes wait, that side is not read.
+pub(super) fn first_held(
+    reader: &mut Reader<'_>,
+    knowledge: &SubjectMemo<'_>,
+    waiting: impl ExactSizeIterator<Item = Node> + Clone,
+) -> Result<Option<usize>, CheckError> {
+    if waiting.len() < REVERSE_SCAN_THRESHOLD {
+        return Ok(None);
+    }
+    let plan = reader.plan;
+    let suffices = |node: Node| {
+        let relations = plan.member(node.member).relations.iter();
+        relations.filter(|relation| knowledge.reach.contains(**relation)).map(move |relation| node.beside(*relation))
+    };
+    // Several members of one object may depend on the same relation.
+    let mut counted = HashSet::with_capacity(waiting.len());
+    let mut wanted = BTreeMap::<MemberId, usize>::new();
+    for node in waiting.clone().flat_map(suffices) {
+        if counted.insert((node.member, node.object)) {
+            *wanted.entry(node.member).or_default() += 1;
+        }
+    }
+    for (member, objects) in wanted {
+        reader.read_held(member, objects, &knowledge.subject)?;
+    }
+    for (place, node) in waiting.enumerate() {
+        for own in suffices(node) {
+            if reader.is_named(own)? {
+                return Ok(Some(place));
+            }
+        }
+    }
+    Ok(None)
 }

@@ -63,12 +63,12 @@ pub fn explain(
     explanation_limits: ExplanationLimits,
 ) -> Result<(CheckOutcome, Explanation), CheckError> {
     let member = resource_member(plan, &item.resource, &item.permission)?;
-    let subject = (&item.subject, subject_kind(plan, &item.subject)?);
+    let kind = subject_kind(plan, &item.subject)?;
     if let Some(start) = suspension::since(suspended, &item.subject)? {
         return Ok((suspension::DENIED, suspension::explanation(plan, item, start)));
     }
     let check_context = CheckContext { now, context: item.context.clone(), suspended: suspended.clone() };
-    SubjectChecks::of(plan, view, subject, &check_context).explain(
+    SubjectChecks::with_kind(plan, view, &item.subject, kind, &check_context).explain(
         member,
         &item.resource.object_id,
         budget,
@@ -117,17 +117,17 @@ pub fn check_bulk(
     for (group, index) in order {
         let item = &items[index];
         let result = resource_member(plan, &item.resource, &item.permission).and_then(|member| {
-            let subject = (&item.subject, subject_kind(plan, &item.subject)?);
+            let kind = subject_kind(plan, &item.subject)?;
             if suspension::since(suspended, &item.subject)?.is_some() {
                 return Ok(suspension::DENIED);
             }
             let check_context = &check_context[group];
             let (about, checks) = match &mut last {
                 Some(last) => last,
-                None => last.insert((group, SubjectChecks::of(plan, view, subject, check_context))),
+                None => last.insert((group, SubjectChecks::with_kind(plan, view, &item.subject, kind, check_context))),
             };
             if *about != group {
-                checks.turn_to(subject, check_context);
+                checks.turn_to(&item.subject, kind, check_context);
                 *about = group;
             }
             checks.decide(member, &item.resource.object_id, budget)

@@ -5,15 +5,10 @@
 //! So at most twice as many rows are read as objects wait; if that does not suffice, the next attempt comes when four
 //! times as many wait. Wasted reads are thus in proportion to the look-ups that were made anyway.
 
-use std::collections::BTreeMap;
+use foldhash::HashMap;
 
-use foldhash::{HashMap, HashSet, HashSetExt};
-
-use super::memo::SubjectMemo;
-use super::node::{Node, ObjectIx};
-use super::reader::Reader;
+use super::node::ObjectIx;
 use super::small_map::SmallMap;
-use crate::engine::CheckError;
 use crate::engine::plan::MemberId;
 use crate::model::Qualifiers;
 use crate::store::ProbeHint;
@@ -90,44 +85,6 @@ impl ReverseScans {
             side.named = Some(Box::new(named));
         }
     }
-}
-
-// Finds one of many waiting nodes from the subject's side, instead of asking each.
-
-/// The index of the first waiting node that the subject has because a tuple without a caveat names it there, as far as
-/// reading from the subject's side shows. If only a few nodes wait, that side is not read.
-pub(super) fn first_held(
-    reader: &mut Reader<'_>,
-    knowledge: &SubjectMemo<'_>,
-    waiting: impl ExactSizeIterator<Item = Node> + Clone,
-) -> Result<Option<usize>, CheckError> {
-    if waiting.len() < REVERSE_SCAN_THRESHOLD {
-        return Ok(None);
-    }
-    let plan = reader.plan;
-    let suffices = |node: Node| {
-        let relations = plan.member(node.member).relations.iter();
-        relations.filter(|relation| knowledge.reach.contains(**relation)).map(move |relation| node.beside(*relation))
-    };
-    // Several members of one object may depend on the same relation.
-    let mut counted = HashSet::with_capacity(waiting.len());
-    let mut wanted = BTreeMap::<MemberId, usize>::new();
-    for node in waiting.clone().flat_map(suffices) {
-        if counted.insert((node.member, node.object)) {
-            *wanted.entry(node.member).or_default() += 1;
-        }
-    }
-    for (member, objects) in wanted {
-        reader.read_held(member, objects, &knowledge.subject)?;
-    }
-    for (place, node) in waiting.enumerate() {
-        for own in suffices(node) {
-            if reader.is_named(own)? {
-                return Ok(Some(place));
-            }
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
 
-use super::calls::{CallPlan, put_leaders_first};
+use super::calls::CallPlan;
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Hop, Member, Plan, RelationPlan, Type, Userset};
 use super::cycles::circular;
 use super::ids::{MemberId, TypeId};
 use super::inactive_version::{InactiveVersionMembers, Polarity};
+use super::leads::put_leaders_first;
 use super::reach_set::Reachability;
 use super::reachability::{dependents, impure, unnamed};
 use crate::model::{RelationName, TypeName};

@@ -8,7 +8,6 @@ use foldhash::HashMap;
 use super::calls::CallPlan;
 use super::ids::{MemberId, SubjectKind, TypeId};
 use super::reach_set::{ReachSet, Reachability};
-use super::reachability::expr_references;
 use crate::caveat::Caveat;
 use crate::model::{ObjectRef, Qualifiers, RelationName, Tuple, TypeName};
 use crate::schema::{InvalidTuples, Schema, TypeRestriction, WildcardSubjects};
@@ -331,4 +330,38 @@ impl Arrow {
             hop.object_type.as_str() == object_type && hop.relation.as_ref().map(|r| r.as_str()) == relation
         })
     }
+}
+
+pub(super) fn each_reference(member: &Member, visit: &mut impl FnMut(MemberId)) {
+    match &member.body {
+        Body::Relation(relation) => relation.usersets.iter().for_each(|userset| visit(userset.member)),
+        Body::Union(edges) => edges.iter().for_each(|edge| edge_references(edge, visit)),
+        Body::Rewrite(expr) => expr_references(expr, visit),
+    }
+}
+
+pub(super) fn expr_references(expr: &Expr, visit: &mut impl FnMut(MemberId)) {
+    match expr {
+        Expr::Nil | Expr::Itself | Expr::Call(_) => {}
+        Expr::Edge(edge) => edge_references(edge, visit),
+        Expr::All(arrow) => arrow_references(arrow, visit),
+        Expr::Union(operands) | Expr::Intersection(operands) => {
+            operands.iter().for_each(|operand| expr_references(operand, visit));
+        }
+        Expr::Exclusion(sides) => {
+            expr_references(&sides.0, visit);
+            expr_references(&sides.1, visit);
+        }
+    }
+}
+
+fn edge_references(edge: &Edge, visit: &mut impl FnMut(MemberId)) {
+    match edge {
+        Edge::Member(member) => visit(*member),
+        Edge::Arrow(arrow) => arrow_references(arrow, visit),
+    }
+}
+
+fn arrow_references(arrow: &Arrow, visit: &mut impl FnMut(MemberId)) {
+    arrow.hops.iter().filter_map(|hop| hop.target).for_each(visit);
 }

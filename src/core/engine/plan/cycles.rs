@@ -4,9 +4,10 @@
 //! each check of these members must begin without any.
 
 use super::compiled_schema::{Expr, Member};
+use super::compiled_schema::{each_reference, expr_references};
 use super::ids::MemberId;
 use super::reach_set::ReachSet;
-use super::reachability::{each_reference, expr_references, follow};
+use super::reachability::follow;
 
 /// The members that can lead to an exclusion that depends on itself.
 pub(super) fn circular(members: &[Member], dependents: &[Vec<MemberId>]) -> ReachSet {

@@ -7,6 +7,7 @@ mod compiled_schema;
 mod cycles;
 mod ids;
 mod inactive_version;
+mod leads;
 mod reach_set;
 mod reachability;
 mod reverse;

@@ -6,6 +6,7 @@
 //! left side of an exclusion. So a member outside it is false in every state of the tuples, on either side of an
 //! exclusion.
 
+use super::compiled_schema::each_reference;
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan};
 use super::ids::{MemberId, SubjectKind};
 use super::reach_set::ReachSet;
@@ -136,38 +137,4 @@ pub(super) fn follow(begin: Vec<MemberId>, dependents: &[Vec<MemberId>]) -> Reac
         queue.extend(dependents[id.index()].iter().filter(|dependent| set.insert(**dependent)));
     }
     set
-}
-
-pub(super) fn each_reference(member: &Member, visit: &mut impl FnMut(MemberId)) {
-    match &member.body {
-        Body::Relation(relation) => relation.usersets.iter().for_each(|userset| visit(userset.member)),
-        Body::Union(edges) => edges.iter().for_each(|edge| edge_references(edge, visit)),
-        Body::Rewrite(expr) => expr_references(expr, visit),
-    }
-}
-
-pub(super) fn expr_references(expr: &Expr, visit: &mut impl FnMut(MemberId)) {
-    match expr {
-        Expr::Nil | Expr::Itself | Expr::Call(_) => {}
-        Expr::Edge(edge) => edge_references(edge, visit),
-        Expr::All(arrow) => arrow_references(arrow, visit),
-        Expr::Union(operands) | Expr::Intersection(operands) => {
-            operands.iter().for_each(|operand| expr_references(operand, visit));
-        }
-        Expr::Exclusion(sides) => {
-            expr_references(&sides.0, visit);
-            expr_references(&sides.1, visit);
-        }
-    }
-}
-
-fn edge_references(edge: &Edge, visit: &mut impl FnMut(MemberId)) {
-    match edge {
-        Edge::Member(member) => visit(*member),
-        Edge::Arrow(arrow) => arrow_references(arrow, visit),
-    }
-}
-
-fn arrow_references(arrow: &Arrow, visit: &mut impl FnMut(MemberId)) {
-    arrow.hops.iter().filter_map(|hop| hop.target).for_each(visit);
 }

@@ -232,9 +232,10 @@ fn an_explanation_names_the_values() {
         let context = bench.check_context.context.clone();
         let item = CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context };
         let now = bench.check_context.now;
-        let room = ExplanationLimits { nodes: 100, bytes: 1 << 20 };
+        let explanation_limits = ExplanationLimits { nodes: 100, bytes: 1 << 20 };
         let (_, explanation) =
-            explain(&bench.plan, &*bench.view, &item, now, &SuspendedSubjects::NONE, &bench.budget, room).unwrap();
+            explain(&bench.plan, &*bench.view, &item, now, &SuspendedSubjects::NONE, &bench.budget, explanation_limits)
+                .unwrap();
         let mut text = String::new();
         for step in &explanation.root.steps {
             step.tuple.iter().for_each(|tuple| writeln!(text, "{}", tuple.key).unwrap());

@@ -246,7 +246,7 @@ fn questions(schema: &Schema, universe: &BTreeSet<ObjectRef>, context: &CaveatCo
 }
 
 /// Whether a result agrees with the reference.
-fn judge(
+fn compare_with_reference(
     asked: &QueriedSchema,
     reference: &ReferenceEvaluator,
     item: &CheckItem,
@@ -381,7 +381,7 @@ pub(in crate::engine) fn compare(
     };
     for item in &items {
         let result = alone(item);
-        judge(schema, &reference, item, &result)?;
+        compare_with_reference(schema, &reference, item, &result)?;
         let explained = explain(
             &plan,
             view,
@@ -406,7 +406,7 @@ pub(in crate::engine) fn compare(
         for ((reference, item, alone), result) in
             answered.iter().zip(check_bulk(&plan, view, &items, NOW, &SuspendedSubjects::NONE, &budget))
         {
-            judge(schema, reference, item, &result).map_err(|error| format!("in bulk, {error}"))?;
+            compare_with_reference(schema, reference, item, &result).map_err(|error| format!("in bulk, {error}"))?;
             if *alone != result.as_ref().ok().map(|outcome| outcome.decision.clone()) {
                 return Err(format!("{item:?}: {result:?} in bulk, and {alone:?} alone"));
             }

@@ -120,7 +120,7 @@ fn member(names: &Names<'_>, named: &NamedRelation<'_>) -> Member {
 }
 
 fn allowed(names: &Names<'_>, restriction: &Restriction) -> TypeRestriction {
-    let of = names.type_name(&restriction.subject_type).expect("a model that was judged names what is there").clone();
+    let of = names.type_name(&restriction.subject_type).expect("a validated model names what is there").clone();
     let subject = match &restriction.subjects {
         Subjects::Objects => AllowedSubject::Direct(of),
         Subjects::Everyone => AllowedSubject::Wildcard(of),
@@ -147,5 +147,5 @@ fn rewrite(userset: &Userset) -> Rewrite {
 }
 
 fn relation_name(name: &str) -> RelationName {
-    RelationName::kept(name).expect("a model that was judged names what is there")
+    RelationName::kept(name).expect("a validated model names what is there")
 }

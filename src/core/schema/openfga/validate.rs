@@ -123,7 +123,8 @@ impl Validator<'_, '_> {
                 }
                 match self.names.followed(of, &tupleset.value, &target.value).count() {
                     0 => {
-                        let (target, at) = (quoted(&target.value), target.place);
+                        let at = target.place;
+                        let target = quoted(&target.value);
                         let message = format!("no type that {} allows has a relation `{target}`", shown(followed));
                         Err(RuleViolation::new(ModelRule::Target, at, message))
                     }

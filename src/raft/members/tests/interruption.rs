@@ -69,7 +69,8 @@ impl Transport for Arc<Net> {
         address: &str,
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let (address, server) = (address.to_owned(), self.servers.lock().get(address).cloned());
+        let server = self.servers.lock().get(address).cloned();
+        let address = address.to_owned();
         async move {
             let lost = |reason: &str| CallError::Lost { address: address.clone(), reason: reason.to_owned() };
             let taken = server.ok_or_else(|| lost("nobody is there"))?.take_snapshot(parts.map(Ok)).await;

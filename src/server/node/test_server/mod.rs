@@ -81,8 +81,8 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
     let nobody = ApiServices { services, cluster: Arc::new(StoreAdmin::nobody(address.to_string())), audit: None };
 
     let listeners = usize::from(gateway.is_some()) + 1;
-    let most = open_files::connections(CONNECTIONS, listeners, open_files::raise());
-    let connections = ConnectionLimits { max_total: most, max_per_address: None };
+    let max_total = open_files::connections(CONNECTIONS, listeners, open_files::raise());
+    let connections = ConnectionLimits { max_total, max_per_address: None };
     let start = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
         start_listener(bound, name, protocol, connections, &None)
     };

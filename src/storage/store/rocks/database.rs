@@ -1,10 +1,12 @@
 //! The engine's database: its column families, its single records and its errors.
 
+use quorate_core::model::Revision;
 use rocksdb::{ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};
 
 use super::super::StoreError;
 use super::keys::MetaRecord;
 use super::options::Family;
+use super::values;
 
 /// No column family is created or dropped after opening, so their handles need no lock.
 pub(super) type Database = DBWithThreadMode<SingleThreaded>;
@@ -27,4 +29,9 @@ pub(super) fn handle(db: &Database, family: Family) -> &ColumnFamily {
 /// Reads a single record.
 pub(super) fn read_meta(db: &Database, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
     db.get_cf(handle(db, Family::Meta), record.key()).map_err(engine)
+}
+
+/// The last revision whose time is unknown, if times are kept.
+pub(super) fn write_times_unknown_through(db: &Database) -> Result<Option<Revision>, StoreError> {
+    read_meta(db, MetaRecord::WriteTimes)?.map(|record| values::decode_revision(&record)).transpose()
 }

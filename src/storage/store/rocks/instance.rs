@@ -16,13 +16,13 @@ use rocksdb::{Cache, ColumnFamily};
 use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
 use super::data_folder::{DataFolder, GenerationId};
-use super::database::{Database, engine, handle, read_meta};
+use super::database::{Database, engine, handle, read_meta, write_times_unknown_through};
 use super::keys::MetaRecord;
 use super::mvcc::LATEST;
 use super::options::{Family, StoreOptions};
 use super::pins::Pins;
-use super::store_catalog::StoreCache;
-use super::{durable_files, mvcc, options, schema_releases, values, wal_repair, write_times};
+use super::store_cache::StoreCache;
+use super::{durable_files, mvcc, options, schema_releases, values, wal_repair};
 
 /// The format of the whole database: keys, values, column families. A newer format is refused.
 const FORMAT: u32 = 1;
@@ -132,7 +132,7 @@ impl DatabaseInstance {
         let oldest = AtomicU64::new(oldest.index());
         let applied = AtomicU64::new(applied.index());
         let expirations = AtomicBool::new(read_meta(&db, MetaRecord::Expirations)?.is_some());
-        let write_times = AtomicU64::new(write_times::unknown_through(&db)?.unwrap_or(LATEST).index());
+        let write_times = AtomicU64::new(write_times_unknown_through(&db)?.unwrap_or(LATEST).index());
         let has_releases = AtomicBool::new(schema_releases::any(&db)?);
         let files = InstanceFiles { id, folder: Arc::clone(folder), retired: AtomicBool::new(false) };
         let pins = Arc::default();

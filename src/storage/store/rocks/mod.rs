@@ -24,6 +24,7 @@ mod pins;
 mod schema_releases;
 mod shared_iterator;
 mod store;
+mod store_cache;
 mod store_catalog;
 #[cfg(test)]
 mod tests;

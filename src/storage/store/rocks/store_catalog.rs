@@ -18,8 +18,6 @@
 //! in each column family, and one batch removes it, whatever its size; compaction reclaims the space. Entries of the
 //! expiration index lose their meaning by this, and keys of requests are forgotten like all others.
 
-use foldhash::{HashMap, HashSet};
-use parking_lot::RwLock;
 use quorate_core::model::{Language, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid};
 use rocksdb::{ReadOptions, WriteBatch};
 
@@ -235,71 +233,6 @@ pub(super) fn remove_data(generation: &DatabaseInstance, store: StoreId) -> Resu
     generation.db().write(batch).map_err(engine)
 }
 
-// A cache of stores: each request that names a store looks it up, and should not have to read the database for that.
-//
-// The cache holds only existing stores, and each deletion clears it. So it never returns a store that is deleted in
-// the published state.
-
-/// The maximum number of cached lookups: more than are ever in use at the same time.
-const MAX_CACHED: usize = 4096;
-
-/// The cache of stores; see the module's documentation.
-#[derive(Default)]
-pub(super) struct StoreCache(RwLock<CachedStores>);
-
-#[derive(Default)]
-struct CachedStores {
-    called: HashMap<StoreRef, StoreRecord>,
-    numbers: HashSet<StoreId>,
-    /// The number of deletions so far. Results read before a deletion must not be cached after it.
-    deletions: u64,
-}
-
-impl StoreCache {
-    /// Returns the store `called`, from the cache or else from `find`, whose result is cached.
-    pub(super) fn find(
-        &self,
-        called: &StoreRef,
-        find: impl FnOnce() -> Result<Option<StoreRecord>, StoreError>,
-    ) -> Result<Option<StoreRecord>, StoreError> {
-        let deletions = {
-            let known = self.0.read();
-            if let Some(found) = known.called.get(called) {
-                return Ok(Some(found.clone()));
-            }
-            known.deletions
-        };
-        let found = find()?;
-        if let Some(store) = &found {
-            self.keep(called, store, deletions);
-        }
-        Ok(found)
-    }
-
-    /// Whether the store with this number is cached, and so exists.
-    pub(super) fn has(&self, store: StoreId) -> bool {
-        self.0.read().numbers.contains(&store)
-    }
-
-    /// Clears the cache after the deletion of a store. Must be called after the write, but before it is published.
-    pub(super) fn forget(&self) {
-        let mut known = self.0.write();
-        *known = CachedStores { deletions: known.deletions + 1, ..CachedStores::default() };
-    }
-
-    fn keep(&self, called: &StoreRef, store: &StoreRecord, deletions: u64) {
-        let mut known = self.0.write();
-        if known.deletions != deletions {
-            return;
-        }
-        if known.called.len() >= MAX_CACHED {
-            *known = CachedStores { deletions, ..CachedStores::default() };
-        }
-        known.called.insert(called.clone(), store.clone());
-        known.numbers.insert(store.id);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{StoreUlid, TimestampMs};
@@ -333,37 +266,5 @@ mod tests {
             assert!(decode(store.id, &other).is_err(), "of another format");
         }
         assert!(check(&numbered(BY_NUMBER, store.id), &bytes).is_ok() && check(&[BY_NAME, b'a'], b"abc").is_err());
-    }
-
-    #[test]
-    fn what_was_read_before_a_deletion_is_not_kept_after_it() {
-        let known = StoreCache::default();
-        let store = StoreRecord { id: StoreId::new(7), ..StoreRecord::of_default() };
-        let called = StoreRef::Ulid(StoreUlid::DEFAULT);
-        let unread = || -> Result<Option<StoreRecord>, StoreError> { panic!("it is known") };
-        assert_eq!(known.find(&called, || Ok(None)).expect("read"), None);
-        assert!(!known.has(store.id), "what is not there may come");
-        assert_eq!(known.find(&called, || Ok(Some(store.clone()))).expect("read").as_ref(), Some(&store));
-        assert_eq!(known.find(&called, unread).expect("known").as_ref(), Some(&store));
-        assert!(known.has(store.id));
-        known.forget();
-        assert!(!known.has(store.id));
-        let late = || {
-            known.forget();
-            Ok(Some(store.clone()))
-        };
-        assert!(known.find(&called, late).expect("read").is_some());
-        assert!(!known.has(store.id), "it was deleted while it was read");
-    }
-
-    #[test]
-    fn it_is_bounded() {
-        let known = StoreCache::default();
-        for number in 1..=MAX_CACHED + 1 {
-            let id = StoreId::new(u32::try_from(number).expect("few"));
-            let called = StoreRef::Ulid(StoreUlid::from_bytes((number as u128).to_be_bytes()));
-            known.find(&called, || Ok(Some(StoreRecord { id, ..StoreRecord::of_default() }))).expect("read");
-        }
-        assert_eq!(known.0.read().called.len(), 1);
     }
 }

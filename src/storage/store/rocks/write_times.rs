@@ -24,7 +24,7 @@ use quorate_core::model::{Qualifiers, Revision, StoreId, TimestampMs, TupleKey, 
 use rocksdb::WriteBatch;
 
 use super::super::{ChangeRecord, ExpiredChanges, ScanOrder, StoreError, codec};
-use super::database::{engine, read_meta};
+use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord, Prefix};
 use super::options::Family;
@@ -40,11 +40,6 @@ const PLACE: &str = "records of writes";
 pub(super) fn keep(generation: &DatabaseInstance, batch: &mut WriteBatch, oldest: Revision) {
     let meta = generation.handle(Family::Meta);
     batch.put_cf(meta, MetaRecord::WriteTimes.key(), values::encode_revision(oldest));
-}
-
-/// The last revision whose time is unknown, if times are kept.
-pub(super) fn unknown_through(db: &super::database::Database) -> Result<Option<Revision>, StoreError> {
-    read_meta(db, MetaRecord::WriteTimes)?.map(|record| values::decode_revision(&record)).transpose()
 }
 
 /// When the version of `key` at `at` was written, if that is known.

@@ -32,8 +32,10 @@ fn ask(bench: &Fixture, question: &str, max_nodes: usize) -> Explanation {
         context: bench.check_context.context.clone(),
     };
     let now = bench.check_context.now;
-    let room = ExplanationLimits { nodes: max_nodes, bytes: 1 << 20 };
-    explain(&bench.plan, &*bench.view, &item, now, &bench.check_context.suspended, &bench.budget, room).unwrap().1
+    let explanation_limits = ExplanationLimits { nodes: max_nodes, bytes: 1 << 20 };
+    explain(&bench.plan, &*bench.view, &item, now, &bench.check_context.suspended, &bench.budget, explanation_limits)
+        .unwrap()
+        .1
 }
 
 fn draw(explanation: &Explanation) -> String {
@@ -255,11 +257,18 @@ fn what_hangs_on_a_parameter_says_so_however_little_room_there_is() {
     for nodes in 1..30 {
         for bytes in [0, 100, 400, 700, 1000, 1 << 20] {
             let now = bench.check_context.now;
-            let room = ExplanationLimits { nodes, bytes };
-            let explanation =
-                explain(&bench.plan, &*bench.view, &item, now, &bench.check_context.suspended, &bench.budget, room)
-                    .unwrap()
-                    .1;
+            let explanation_limits = ExplanationLimits { nodes, bytes };
+            let explanation = explain(
+                &bench.plan,
+                &*bench.view,
+                &item,
+                now,
+                &bench.check_context.suspended,
+                &bench.budget,
+                explanation_limits,
+            )
+            .unwrap()
+            .1;
             assert_eq!(explanation.root.verdict, Verdict::Open);
             assert!(all_say_so(&explanation.root), "{nodes} {bytes}:\n{}", draw(&explanation));
         }

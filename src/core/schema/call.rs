@@ -1,0 +1,58 @@
+//! The types of attributes, and the calls with which permissions read them.
+
+use serde_json::Value as Json;
+
+use crate::caveat::ValueType;
+use crate::model::{CaveatName, RelationName};
+
+/// The type of an attribute.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AttributeType {
+    /// The type of its values.
+    pub value: ValueType,
+    /// Whether it has several values, which reach a caveat as a sorted list.
+    pub is_set: bool,
+}
+
+/// A part of a permission that attributes decide.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Call {
+    /// `public`, `subject.admin`: an attribute of type `bool`, which stands for itself.
+    Flag(AttributeRef),
+    /// `cleared(subject.clearance, level)`.
+    Caveat {
+        /// The caveat.
+        name: CaveatName,
+        /// The name of each parameter with its argument, in the order of the text.
+        arguments: Vec<(String, Argument)>,
+    },
+}
+
+/// What a parameter gets in a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Argument {
+    /// A stored value.
+    Attribute(AttributeRef),
+    /// `context.name`: a value of the request.
+    Context(String),
+    /// A value in the text.
+    Constant(Json),
+}
+
+/// An attribute as a permission names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AttributeRef {
+    /// Whose it is.
+    pub holder: AttributeHolder,
+    /// Its name.
+    pub name: RelationName,
+}
+
+/// Whose attribute a permission reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttributeHolder {
+    /// The object whose definition has the permission.
+    Object,
+    /// The subject in the question. A userset has no attributes.
+    Subject,
+}
