@@ -30,11 +30,11 @@ fn find_skew(mut others: Vec<i64>) -> Option<ClockSkew> {
     others.sort_unstable();
     // More than half of the others are ahead by at least the first number, and by at most the second.
     let least = *others.get(others.len().checked_sub(1)? / 2)?;
-    let max_count = *others.get(others.len() / 2)?;
+    let greatest = *others.get(others.len() / 2)?;
     if least > MAX_SKEW_MS {
         return Some(ClockSkew(-least));
     }
-    (max_count < -MAX_SKEW_MS).then_some(ClockSkew(-max_count))
+    (greatest < -MAX_SKEW_MS).then_some(ClockSkew(-greatest))
 }
 
 impl Replica {

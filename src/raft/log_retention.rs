@@ -71,17 +71,17 @@ impl std::fmt::Display for CatchUpRetention {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { node_id, after, bytes, budget } = self;
         let mib = bytes >> 20;
-        let max_count = budget >> 20;
+        let budget_mib = budget >> 20;
         if bytes > budget {
             return write!(
                 f,
                 "node {node_id} is catching up and needs the log after entry {after}, which is not kept: the log has \
-                 {mib} MiB, and raft.keep_log_mib allows {max_count}"
+                 {mib} MiB, and raft.keep_log_mib allows {budget_mib}"
             );
         }
         write!(
             f,
-            "the log after entry {after} is kept for node {node_id}, which is catching up; it has {mib} MiB of {max_count}"
+            "the log after entry {after} is kept for node {node_id}, which is catching up; it has {mib} MiB of {budget_mib}"
         )
     }
 }

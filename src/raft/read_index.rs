@@ -125,9 +125,9 @@ where
         // One call for all of them is shown in one trace: that of the first read that is traced.
         let traced = batch.iter().map(|(_, span)| span).find(|span| !span.is_disabled()).cloned();
         let answer = call().instrument(traced.unwrap_or_else(Span::none)).await;
-        for (cancel_token, _) in batch.drain(..) {
+        for (reply, _) in batch.drain(..) {
             // A reader that stopped waiting has dropped its end.
-            let _ = cancel_token.send(answer.clone());
+            let _ = reply.send(answer.clone());
         }
     }
 }

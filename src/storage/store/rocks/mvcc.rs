@@ -57,17 +57,17 @@ fn read_options(span: SeekRange, reach: StorageTier) -> ReadOptions {
     options
 }
 
-/// An iterator over tuples: over the group of the last seek, or over all from there on. It stops after `timeout`
+/// An iterator over tuples: over the group of the last seek, or over all from there on. It stops after `max_skipped`
 /// consecutive deletions.
 pub(super) fn iterate_tuples(
     db: &Database,
     order: ScanOrder,
     span: SeekRange,
-    timeout: u64,
+    max_skipped: u64,
     reach: StorageTier,
 ) -> RawIterator<'_> {
     let mut options = read_options(span, reach);
-    options.set_max_skippable_internal_keys(timeout);
+    options.set_max_skippable_internal_keys(max_skipped);
     db.raw_iterator_cf_opt(handle(db, Family::of_tuples(order)), options)
 }
 
