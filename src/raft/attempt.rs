@@ -9,7 +9,7 @@ use crate::proposal::{Applied, ProposeError};
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "AttemptWire<Applied, ProposeError, Rejection>")]
 pub(crate) enum Attempt {
-    /// It was committed and applied.
+    /// The command was committed and applied.
     Applied(Applied),
     /// The attempt ended, and must not be repeated.
     GivenUp(ProposeError),
@@ -17,7 +17,7 @@ pub(crate) enum Attempt {
     Rejected(Rejection),
 }
 
-/// The form of an attempt between nodes, which predates the names above.
+/// The form of an attempt between nodes: nested results, which are older than [`Attempt`] and must keep their bytes.
 type AttemptWire<A, E, R> = Result<Result<A, E>, R>;
 
 impl Serialize for Attempt {

@@ -1,13 +1,14 @@
-//! Work that may wait for the disk, on a thread of the runtime.
+//! Runs blocking work without delaying the other tasks of the runtime: in place, on another thread, or with low priority.
 
 use std::io;
 
 use quorate_runtime::log_debug;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Runs `work` on this thread, and lets another thread take over the other tasks of this one: a heartbeat must not wait
-/// behind a disk write. A runtime with one thread has no other; only tests use one, and a simulation relies on it:
-/// nothing runs there outside of the one thread. Commands that work on a stopped node's folder have no runtime.
+/// Runs `work` on this thread, and lets another thread take over this thread's other tasks: a heartbeat must not wait
+/// behind a disk write. On a runtime with one thread, `work` is simply called. Only tests use such a runtime, and a
+/// simulation relies on nothing running outside of that thread. Commands that work on a stopped node's folder have no
+/// runtime.
 pub(crate) fn run<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -1,5 +1,5 @@
-//! Notices that the wall clock of this node differs from those of the other members. Relationships expire by it, and
-//! certificates are checked by it, so a wrong one denies access on this node alone.
+//! Notices that the wall clock of this node differs from those of the other members. The wall clock decides when
+//! relationships expire and whether certificates are valid, so a wrong clock denies access on this node alone.
 
 use std::fmt;
 
@@ -24,8 +24,9 @@ impl fmt::Display for ClockSkew {
     }
 }
 
-/// Compares this node's clock with those of the others, given how far each is ahead. This clock is wrong if more than half of them say so.
-/// Of two nodes, both say it: nobody knows whose clock is right.
+/// Compares this node's clock with those of the others, given how far each is ahead. This clock is wrong if it differs
+/// in the same direction from more than half of them. In a cluster of two, both nodes report a skew: nobody knows whose
+/// clock is right.
 fn find_skew(mut others: Vec<i64>) -> Option<ClockSkew> {
     others.sort_unstable();
     // More than half of the others are ahead by at least the first number, and by at most the second.

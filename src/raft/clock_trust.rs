@@ -1,8 +1,9 @@
 //! Decides how far the clocks are trusted for irreversible actions. Reads no clock: callers pass the times.
 //!
 //! All clocks may jump at once if they follow the same server, and a cluster of one has only one clock. The monotonic
-//! clock of a leader knows better how much time has passed. So a time that is ahead of it by more than the grace period
-//! is trusted only after it has lasted that long: until then the clocks can be corrected, and nothing is lost.
+//! clock of a leader knows better how much time has passed. So a time that is ahead of the monotonic clock by more than
+//! the grace period is trusted only after the lead has lasted that long: until then the clocks can be corrected, and
+//! nothing is lost.
 
 use std::time::Duration;
 

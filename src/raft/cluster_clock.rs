@@ -1,4 +1,4 @@
-//! The time, as far as a majority of the voters agrees.
+//! The time, as far as a majority of the voters agrees, and the time that a leader writes into a command.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use quorate_runtime::clock::{WallClock, monotonic};
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 
-/// How far a leader's stamps may be ahead of the time by a majority. The largest stamp remains the cluster's time for
-/// ever, so a clock that is years ahead must not get into the log. The majority's time is some seconds old, which must
-/// not hold back a correct clock.
+/// How far the time in a command may be ahead of the majority's time. The latest time in any command remains the
+/// cluster's time for ever, so a clock that is years ahead must not get into the log. The margin is needed because the
+/// majority's time is some seconds old, which must not hold back a correct clock.
 const AHEAD_MS: u64 = 60_000;
-/// How long the majority's time is reused: every command needs a stamp.
+/// How long the majority's time is reused, since every command needs it.
 const MAJORITY_TIME_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The time by a majority, and when it was computed.
@@ -26,8 +26,8 @@ struct MajorityTime {
 }
 
 impl MajorityTime {
-    /// The latest stamp that it allows. The time also advances when no voter answers: what is proposed then may still
-    /// be committed.
+    /// The latest time that a command may carry. The bound also advances when no voter answers: a command that is
+    /// proposed then may still be committed.
     fn bound(self, now: Instant) -> TimestampMs {
         let since = u64::try_from(now.saturating_duration_since(self.at).as_millis()).unwrap_or(u64::MAX);
         TimestampMs(self.time.0.saturating_add(since).saturating_add(AHEAD_MS))
@@ -59,9 +59,9 @@ impl ClusterClock {
         majority(&self.leader.voters(), |id| if id == me { Some(own) } else { heard.get(&id).copied() })
     }
 
-    /// The time that a leader stamps into a command: its own, within the bound if a majority has reported theirs. A
-    /// newly elected leader has heard from a majority: with their votes. Older versions report no time, and set no
-    /// bound.
+    /// The time that a leader writes into a command: its own, but within the bound if a majority has reported its
+    /// times. A newly elected leader knows the times of a majority, which came with the votes. Older versions report no
+    /// time, and set no bound.
     pub(crate) fn command_time(&self) -> TimestampMs {
         let own = self.own.now();
         let now = monotonic();

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::FeatureLevel;
 
 /// The first byte of every record. Append-only: a new layout gets a new number and, from the first release on, old ones
-/// remain readable. Version 1, which did not record removed members, is older than that.
+/// remain readable. Version 1, which did not record removed members, predates the first release.
 const VERSION: u8 = 2;
 /// The layout of [`VERSION`], for the state of a cluster above the first feature level. Programs without feature levels
 /// do not know this version, and so refuse a state that they could no longer follow.
@@ -75,7 +75,7 @@ pub(crate) fn encode_around<T: Serialize, U: Serialize>(before: &T, records: &[C
     let mut bytes = Vec::with_capacity(USUAL_BYTES + records.iter().map(|record| record.len()).sum::<usize>());
     write(VERSION, &(before, records.len() as u64), &mut bytes);
     for record in records {
-        // Only the whole has a version.
+        // Skips the version byte of the record: only the outermost value has one.
         bytes.extend_from_slice(record.get(1..).unwrap_or_default());
     }
     bincode::serde::encode_into_std_write(after, &mut bytes, UNLIMITED).expect("encoding into memory cannot fail");

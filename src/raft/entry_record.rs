@@ -24,7 +24,7 @@ impl KeptRecord {
     }
 }
 
-/// It follows from the rest of the entry.
+/// Always equal: the record follows from the rest of the entry.
 impl PartialEq for KeptRecord {
     fn eq(&self, _: &Self) -> bool {
         true

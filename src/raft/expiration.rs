@@ -1,8 +1,8 @@
 //! The removal of expired relationships: the task on the leader, and the throttle that leaves the log to others.
 //!
 //! An expired relationship only loses its effect: by another clock it may still be valid. Its removal is final, so no
-//! single clock decides it: `time` asks a majority of the voters, `trust` does not follow if all of them jump, and
-//! `removal` also waits for a grace period. Apply removes what the command names, and reads no clock.
+//! single clock decides it: `cluster_clock` asks a majority of the voters, `clock_trust` does not follow if all clocks
+//! jump, and the task also waits for a grace period. Apply removes what the command names, and reads no clock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,15 +30,16 @@ use crate::{
 // Decides how much is removed at a time, and how long the log is left to others afterwards. Reads no clock: callers
 // pass the times.
 //
-// Finding tuples takes about as long as removing them, but delays nobody. So it predicts how long others would wait,
-// on a machine that is busy or has slow disks.
+// Finding tuples takes about as long as removing them, but delays nobody. So the time of a search predicts how long
+// others would wait, on a machine that is busy or has slow disks.
 
 /// Bounds of the tuples that one command removes.
 const PER_COMMAND: (usize, usize) = (128, 512);
-/// If finding them takes less than the first time, the number grows; if it takes more than the second, it shrinks.
+/// If finding one command's tuples takes less than the first time, the next command removes more; if it takes more than
+/// the second, fewer.
 const SEARCH_TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(20));
-/// The longest rest after a command. If each commit is slow, others wait for the disk or the network and not for this
-/// task; and expired tuples must be removed eventually.
+/// The longest pause after a command. If each commit is slow, other writes wait for the disk or the network and not for
+/// this task; and expired tuples must be removed eventually.
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pace of the removal.
@@ -68,7 +69,7 @@ impl RemovalThrottle {
         }
     }
 
-    /// How long others have the log to themselves after a command that took this long.
+    /// How long other writes have the log to themselves after a command that took this long.
     pub(crate) fn rest_after(&self, took: Duration) -> Duration {
         took.min(MAX_PAUSE)
     }

@@ -33,7 +33,7 @@ impl FeatureLevel {
     pub const STORES: Self = Self(4);
     /// A store has versions of its schema beside the active one.
     pub const SCHEMA_VERSIONS: Self = Self(5);
-    /// Apply limits how much may have been written since a change was validated.
+    /// Apply limits how much may have been written since a change was prescanned.
     pub const BOUNDED_PRESCANS: Self = Self(5);
     /// A part of the checks can be tried with another schema.
     pub const SHADOWS: Self = Self(5);
@@ -80,9 +80,9 @@ impl fmt::Display for FeatureLevel {
 /// The levels that a program can be a member at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportedLevels {
-    /// The first of them.
+    /// The lowest supported level.
     pub lowest: FeatureLevel,
-    /// The last of them.
+    /// The highest supported level.
     pub highest: FeatureLevel,
 }
 

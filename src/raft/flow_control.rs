@@ -3,7 +3,8 @@
 //! An entry commits once a majority has it on disk, and that takes far less time than applying thousands of tuples. Left to
 //! itself, an import would run at the pace of the leader, and a linearizable read on a slower follower would wait behind
 //! seconds of entries. So the leader proposes a bulk write only while few tuples of earlier ones are unapplied somewhere.
-//! "Few" follows the measured pace, which falls as the store grows and compactions take their share. Small writes never wait here.
+//! "Few" follows the measured pace, which falls as the store grows and compactions take their share. Small writes never
+//! wait here.
 //!
 //! A voter that is down, cut off or catching up must not stop the work. It is not waited for until it keeps up again.
 
@@ -30,21 +31,21 @@ use crate::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
 const BULK_TUPLES: usize = 100;
 /// A bulk write is proposed while fewer tuples are unapplied than the voters apply in this time.
 const WINDOW: Duration = Duration::from_millis(50);
-/// The least window. Slow fsyncs look like a slow pace too, and writes must still be able to share one.
+/// The smallest window. Slow fsyncs look like a slow pace too, and several writes must still be able to share an fsync.
 const MIN_TUPLES: usize = 1_000;
 /// The largest window: more gains no throughput, and the pace may fall at any moment.
 const MAX_TUPLES: usize = 3_000;
-/// The window grows by this many tuples for each millisecond to the most distant voter: those on their way delay no reader.
+/// The window grows by this many tuples for each millisecond to the most distant voter: tuples in transit delay no reader.
 const TUPLES_PER_MS: usize = 100;
 /// How often a voter is asked before it counts as catching up.
 const ATTEMPTS: usize = 4;
 
 /// The other voters of a leader.
 trait Followers: Send + Sync {
-    /// Those that can be asked what they have applied.
+    /// The voters that can be asked what they have applied.
     fn ids(&self) -> BTreeSet<u64>;
 
-    /// The round-trip time of the most distant one.
+    /// The round-trip time of the most distant voter.
     fn distance(&self) -> Duration;
 
     /// Whether `voter` applies the entry at `at` within half a second; `None` if it does not answer.
@@ -88,7 +89,7 @@ pub(crate) struct FlowControl {
     window: AtomicUsize,
     /// The voters that are not waited for.
     lagging: Mutex<BTreeSet<u64>>,
-    /// Those of them that are being asked whether they keep up again.
+    /// The lagging voters that are being asked whether they keep up again.
     probed: Mutex<BTreeSet<u64>>,
 }
 
@@ -110,7 +111,7 @@ impl Reservation {
         self
     }
 
-    /// Ends it, since all voters that serve have applied the write, and sizes the window by how long that took.
+    /// Ends the reservation, since all voters that serve have applied the write, and sizes the window by how long they took.
     fn complete(self) {
         let took = monotonic().saturating_duration_since(self.since);
         let tuples = self.backlog as u128 * WINDOW.as_micros() / took.as_micros().max(1);
@@ -144,8 +145,8 @@ impl FlowControl {
         self.reserve(tuples)
     }
 
-    /// Counts the tuples of a write that this node has applied until the other voters have, too. Only now it is known how many
-    /// a deletion by filter had.
+    /// Keeps the tuples of a write that this node has applied counted as unapplied, until the other voters have applied
+    /// them too. For a deletion by filter, their number is known only now.
     pub(crate) fn applied_here(self: &Arc<Self>, reserved: Option<Reservation>, applied: &Applied) {
         let reservation = match &applied.outcome {
             _ if applied.repeated => None,
@@ -277,7 +278,8 @@ mod tests {
         (Arc::clone(&follower), FlowControl::of(follower))
     }
 
-    /// Writes entries that the leader applies in 2 ms. Returns how long that took, and the most entries that the follower lacked.
+    /// Writes entries that the leader applies in 2 ms. Returns how long that took, and the most entries that the
+    /// follower lacked.
     async fn import(follower: &Follower, flow: &Arc<FlowControl>, entries: u64) -> (Duration, u64) {
         let begun = Instant::now();
         let mut behind = 0;

@@ -31,8 +31,9 @@ const MAX_PROPOSALS_PER_MESSAGE: usize = 256;
 /// The maximum number of bytes that a message proposes, if it has more than one proposal.
 const MAX_BYTES: usize = 1 << 20;
 
-/// How long the answer to a proposal that was sent is awaited once another node leads. A leader that handed over answers
-/// at once; one that is frozen never does, and the client can only repeat what it knows to be undecided.
+/// How long the answer to a sent proposal is awaited once another node leads. A leader that handed over answers at
+/// once; a frozen leader never does, and the client can repeat a write only after it was told that the outcome is
+/// unknown.
 const DEPOSED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader gets proposals one by one after it did not understand a message of several: it runs an older

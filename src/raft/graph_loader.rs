@@ -15,7 +15,7 @@ use crate::blocking;
 /// Pause before another attempt after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The graphs of `store`, of at most `bytes`, and the notification that one must be filled.
+/// The graphs of `store`, of at most `bytes`, and the notification that a graph must be filled.
 pub(crate) fn graphs_of(store: &dyn StateStore, bytes: usize) -> (Arc<Graphs>, Arc<Notify>) {
     let wanted = Arc::new(Notify::new());
     let told = Arc::clone(&wanted);

@@ -65,7 +65,7 @@ impl WatermarkTask {
 
     async fn propose(&self, oldest: Revision) {
         let body = CommandBody::AdvanceWatermark { oldest };
-        // If it was not proposed, or has an unknown outcome, the next attempt replaces it.
+        // If the watermark was not proposed, or its outcome is unknown, the next attempt replaces it.
         match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
             Ok(Attempt::Applied(_)) => log_info!(%oldest, "history below this revision is no longer readable"),
             Ok(Attempt::GivenUp(error)) => log_info!(%error, %oldest, "old history was not removed"),
@@ -77,9 +77,9 @@ impl WatermarkTask {
 
 // The task that removes history that is no longer readable, in steps, so that requests are not slowed down.
 
-/// The rest after a step, as a multiple of the step's duration: collection uses about a fifth of one core.
+/// The pause after a step, as a multiple of the step's duration: collection uses about a fifth of one core.
 const PAUSE_FACTOR: u32 = 4;
-/// The longest rest. A step takes long where others keep the machine busy, and history would pile up while they do.
+/// The longest pause. A step takes long on a busy machine, and history would pile up during a pause in proportion.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// The longest interval between checks, even if history is released rarely: each snapshot leaves small files, and each
@@ -125,9 +125,9 @@ pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
 // followed by newer states ever since: no zookie below it was issued within that time. No wall clock is used, and no
 // other node's clock. The records are lost in a restart, which only delays the release.
 
-/// The number of notes in the retention time. History is released late by up to one such part.
+/// The number of samples in the retention time. History is released late by up to one interval between samples.
 const SAMPLES_PER_RETENTION: u32 = 10;
-/// Bounds of the time between two notes.
+/// Bounds of the time between two samples.
 const SAMPLE_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(600));
 
 /// How much history is kept. A state stays if either of the first two options requires it.
@@ -149,7 +149,7 @@ impl HistoryOptions {
         (self.retain_entries / u64::from(SAMPLES_PER_RETENTION)).max(1)
     }
 
-    /// The time between two notes.
+    /// The time between two samples.
     pub(crate) fn sample_interval(&self) -> Duration {
         (self.retain / SAMPLES_PER_RETENTION).clamp(SAMPLE_INTERVAL_BOUNDS.0, SAMPLE_INTERVAL_BOUNDS.1)
     }
@@ -159,8 +159,8 @@ impl HistoryOptions {
 #[derive(Debug)]
 pub(crate) struct Retention {
     options: HistoryOptions,
-    /// Oldest first, both parts increasing. At most the first is older than the retention time, so their number is
-    /// bounded by the interval between two.
+    /// The samples, oldest first; times and revisions both increase. At most the first is older than the retention
+    /// time, so the interval between samples bounds their number.
     notes: VecDeque<(Instant, Revision)>,
 }
 
@@ -171,7 +171,7 @@ impl Retention {
 
     /// Records that `applied` is the newest state at `now`, and returns the oldest state that must stay readable.
     pub(crate) fn note(&mut self, now: Instant, applied: Revision) -> Revision {
-        // If nothing was applied in between, the older note is more useful.
+        // If nothing was applied in between, the older sample is more useful.
         if self.notes.back().is_none_or(|(_, last)| *last < applied) {
             self.notes.push_back((now, applied));
         }

@@ -1,8 +1,10 @@
 //! Replication: everything between "this command should happen" and "it happened at this index, on every node".
 //!
 //! Reads downward: `replica` (one member of the cluster) → `propose` (→ `forward`), `read_index`, `members` →
-//! `network`, `state_machine` → `apply`, `log`, `snapshot` → `codec`. openraft's types stay inside this folder. It must
-//! not know evaluation or the public API.
+//! `network`, `state_machine` → `apply`, `log`, `snapshot` → `codec`. `commands` and `sources` define what the log
+//! carries. Beside them run `election`, `enforcement` and the leader's tasks (`expiration`, `history_retention`,
+//! `log_retention`, `suspension_expiry`); `recovery` works on stopped nodes and backups. openraft's types stay inside
+//! this crate, which must not know evaluation or the public API.
 
 mod apply;
 mod blocking;

@@ -1,4 +1,5 @@
-//! Decides how much of the log is kept behind a snapshot.
+//! Decides how much of the log is kept behind a snapshot, and runs the task that purges the rest, measures the disk,
+//! and triggers a failed snapshot again.
 //!
 //! Members that are slightly behind need the last entries that a snapshot covers. A member that catches up needs all
 //! entries after its own last one, or after the end of the snapshot that it is receiving: if those were purged, it
@@ -100,7 +101,7 @@ pub(crate) struct LogRetention {
 pub(crate) struct CatchUpNeed {
     /// The last entry that the member does not need.
     pub(crate) after: u64,
-    /// The time since the last question that it answered was sent.
+    /// The time since the last request that the member has answered was sent.
     pub(crate) silence: Duration,
 }
 

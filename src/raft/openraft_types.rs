@@ -1,4 +1,5 @@
-//! The openraft type configuration and its short names. openraft's names end at this folder's façade.
+//! The openraft type configuration, its short names, and how a command is shown in openraft's log lines. No other crate
+//! names openraft's types.
 
 use std::fmt;
 

@@ -14,7 +14,8 @@ const MAX_LATENCY: Duration = Duration::from_millis(500);
 /// A backlog exists once everything has been late for this long: after an election, waiting proposals are late, but
 /// soon done.
 const BACKLOG_DELAY: Duration = Duration::from_secs(1);
-/// With at most this many proposals in flight, another one is always accepted: it shows whether the backlog is gone.
+/// With at most this many proposals in flight, another proposal is always accepted: its latency shows whether the
+/// backlog is gone.
 const ALWAYS_ACCEPTED: usize = 64;
 
 /// Tracks how late proposals are.

@@ -159,7 +159,7 @@ impl Proposer {
         let command = Command::new(op_id, self.clock.command_time(), body);
         let raft = self.raft.clone();
         let flow = Arc::clone(&self.flow);
-        // Until it is on a majority of disks, and applied here.
+        // The span lasts until the entry is on a majority of disks, and applied here.
         let span = part_of_trace!("commit", quorate.index = field::Empty);
         let of_task = span.clone();
         // A caller that stops waiting must not free the permit while the proposal is still in progress.
@@ -207,7 +207,7 @@ impl Proposer {
 
     /// The answer to a command that needs a higher feature level than the cluster has; `None` for any other.
     ///
-    /// A state never loses a level, but that of a new leader may lack the entry that raised it. So one that is too low
+    /// A state never loses a level, but a new leader may not have applied the entry that raised it. So a level that is too low
     /// counts only once everything committed is applied here.
     async fn lacks_level(&self, needed: FeatureLevel) -> Option<Attempt> {
         if self.settings.borrow().level >= needed {

@@ -27,7 +27,7 @@ use crate::state_machine::Raft;
 /// Reads that may wait at once on one node.
 const WAITING_READS: usize = 1 << 16;
 /// Time limit for one confirmation, before the leader is looked up again. It covers three round trips: to the leader,
-/// the pending heartbeat there, and the one after it.
+/// the heartbeat that is pending there, and the next heartbeat.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a member to report that this node was removed.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -122,11 +122,11 @@ where
     let mut batch = Vec::new();
     // The guarantee rests on taking the batch before the call begins: later reads are in the next batch.
     while waiting.recv_many(&mut batch, WAITING_READS).await > 0 {
-        // One call for all of them is shown in one trace: that of the first read that is traced.
+        // The call serves all reads of the batch, and is shown in one trace: that of the first traced read.
         let traced = batch.iter().map(|(_, span)| span).find(|span| !span.is_disabled()).cloned();
         let answer = call().instrument(traced.unwrap_or_else(Span::none)).await;
         for (reply, _) in batch.drain(..) {
-            // A reader that stopped waiting has dropped its end.
+            // A reader that stopped waiting has dropped its end of the channel.
             let _ = reply.send(answer.clone());
         }
     }
@@ -165,7 +165,7 @@ pub(crate) async fn confirm(raft: &Raft) -> Result<Revision, Rejection> {
         let applied = raft.metrics().borrow_watched().last_applied;
         return Ok(Revision::new(applied.map_or(0, |id| id.index)));
     }
-    // openraft would log the question as an error, though a stop is none.
+    // openraft would log a request to a stopped Raft as an error, though stopping is normal.
     if raft.metrics().borrow_watched().running_state.is_err() {
         return Err(Rejection::NotConfirmed("the leader has stopped".into()));
     }

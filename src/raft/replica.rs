@@ -274,7 +274,7 @@ impl Replica {
         &self.store
     }
 
-    /// The graphs in memory in front of it.
+    /// The graphs in memory in front of the state store.
     #[must_use]
     pub fn graphs(&self) -> &Arc<Graphs> {
         &self.graphs
@@ -419,7 +419,7 @@ impl Replica {
                     other => Some(cause_of(&other)),
                 };
             }
-            // A clean stop is reported before the end; an end without a report is a panic.
+            // A clean stop is reported before the metrics end; an end without a report means a panic.
             if !lives {
                 return Some("the replica stopped unexpectedly".into());
             }

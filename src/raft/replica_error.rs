@@ -51,7 +51,7 @@ pub enum ReplicaError {
     Start(String),
 }
 
-/// The cause of a fault in plain words: for one of the disk, openraft says first, in its own terms, what it was doing.
+/// The cause of a fault in plain words. For a fault of the disk, this leaves out openraft's own account of what it was doing.
 pub(crate) fn cause_of(fault: &Fatal<TypeConfig>) -> String {
     if *fault == Fatal::Panicked {
         return "a part of it panicked; the log says where".to_owned();

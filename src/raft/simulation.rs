@@ -29,7 +29,7 @@ pub struct ReplicaDependencies<S> {
     pub state: Arc<S>,
     /// The connections to the other nodes.
     pub transport: Arc<dyn Transport>,
-    /// The clock that stamps commands.
+    /// The clock whose time goes into commands.
     pub clock: Arc<dyn WallClock>,
 }
 
@@ -50,13 +50,13 @@ impl<S: CheckpointStore> ReplicaDependencies<S> {
     }
 }
 
-/// Whether a message asks for a vote: a node that gives one must remember it, whatever happens to its machine.
+/// Whether a message asks for a vote: a node that grants a vote must remember it, whatever happens to its machine.
 #[must_use]
 pub fn asks_for_vote(envelope: &Envelope) -> bool {
     MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::Vote)
 }
 
-/// Whether a message asks a member to send a snapshot to another one.
+/// Whether a message asks a member to send a snapshot to another member.
 #[must_use]
 pub fn delegates_snapshot(envelope: &Envelope) -> bool {
     MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::DelegateSnapshot)

@@ -101,7 +101,7 @@ impl StateMachine {
         })
     }
 
-    /// The same for openraft's own tests, in which entries are missing. The state must be empty.
+    /// Lets apply accept missing entries, as openraft's own tests need. The state must be empty.
     #[cfg(test)]
     pub(crate) fn allowing_gaps<S: CheckpointStore>(self, store: Arc<S>) -> Result<Self, StoreError> {
         Ok(Self { applier: Box::new(Applier::open(store)?.supporting(self.levels).allowing_gaps()), ..self })
@@ -183,7 +183,7 @@ impl StateMachine {
     }
 }
 
-/// Publishes `value` to its followers, if it has changed.
+/// Publishes `value` to the watchers of the channel, if it has changed.
 fn publish_change<T>(followed: &watch::Sender<Arc<T>>, value: &Arc<T>) {
     followed.send_if_modified(|known| {
         let changed = !Arc::ptr_eq(known, value);
@@ -282,8 +282,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
             Err(error) if is_damage(&error) => Err(error),
             Err(error) => {
                 self.snapshots.build_status().failed(&error);
-                // An error would end the replica. Returning the existing snapshot changes nothing, and neither does an
-                // empty one if there is none.
+                // An error would end the replica. Returning the existing snapshot changes nothing, and neither does
+                // returning an empty snapshot if none exists.
                 let nothing = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotFiles::none() };
                 Ok(self.snapshots.current().unwrap_or_else(nothing))
             }

@@ -62,7 +62,7 @@ pub struct ReplicaStatus {
     pub term: u64,
     /// The leader that it follows.
     pub leader: Option<u64>,
-    /// If it leads others: the time since it sent the last question that a majority of the voters has answered.
+    /// If this node leads others: the time since it sent the last request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
     /// End of its log.
     pub last_log: u64,

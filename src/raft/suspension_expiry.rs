@@ -1,8 +1,8 @@
 //! The task that ends suspensions whose time is over; on the leader.
 //!
-//! The end lets somebody in, so no single clock decides it, and no reader compares times: a suspension holds until a log
-//! entry ends it, which is proposed once a majority of the voters' clocks is past its time. A repeated proposal has no
-//! effect, so its outcome does not matter.
+//! Ending a suspension restores access, so no single clock decides it, and no reader compares times: a suspension holds
+//! until a log entry ends it, which is proposed once a majority of the voters' clocks is past its time. A repeated
+//! proposal has no effect, so its outcome does not matter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::leader::LeaderWatch;
 use crate::propose::Proposer;
 use crate::{ChangeSuspensions, CommandBody};
 
-/// The time between two looks at the clocks, while a suspension has an end.
+/// The time between two checks of the clocks, while some suspension has an end time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for one proposal: a leader without a majority must not accumulate them.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);

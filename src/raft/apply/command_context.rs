@@ -12,16 +12,16 @@ pub(super) struct CommandContext<'a> {
     pub(super) at: Revision,
     /// The cluster's time, which decides what has expired.
     pub(super) now: TimestampMs,
-    /// The same, if the command's store keeps the times of writes.
+    /// The cluster's time, if the command's store keeps the times of writes.
     pub(super) write_time: Option<TimestampMs>,
-    /// Who asked for it, from the feature level that keeps this.
+    /// Who asked for the command, from the feature level that keeps authors.
     pub(super) author: Option<&'a Author>,
     /// Its operation id.
     pub(super) op_id: u128,
-    /// The feature level before it.
+    /// The feature level before the command.
     pub(super) level: FeatureLevel,
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the command.
     pub(super) term: u64,
-    /// The relations that sources owned before it.
+    /// The relations that sources owned before the command.
     pub(super) sources: &'a SourceTable,
 }

@@ -1,4 +1,4 @@
-//! Registering and unregistering relationship counters. The log does not concern itself with what they count.
+//! Registering and unregistering relationship counters. Apply only stores their filters, and counts nothing.
 
 use quorate_core::model::{Counter, Revision, limits};
 use quorate_storage::store::{StateBatch, StoreError};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::command_context::CommandContext;
 use crate::{ChangePoints, Outcome, PointChange, Refusal, RegisterPoint, codec};
 
-/// The size of a record without what [`limits::POINT_BYTES`] bounds.
+/// An upper bound for the size of a point's record, without the texts that [`limits::POINT_BYTES`] bounds.
 const RECORD_BYTES: usize = 1 << 10;
 // An unreadable table would keep every node from starting.
 const _: () = assert!(
@@ -74,8 +74,8 @@ impl PointTable {
         self.modes.get(&store)
     }
 
-    /// The maximum age of the state that a point may decide by without the cluster, if it does so: then no write waits
-    /// for it.
+    /// The maximum age of the state that a point may decide by without the cluster. `Some` only for a point that
+    /// continues without the cluster, for which no write waits.
     #[must_use]
     pub fn max_staleness(&self, instance: u64) -> Option<Duration> {
         self.unawaited.get(&instance).copied().map(Duration::from_millis)

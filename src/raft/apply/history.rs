@@ -24,12 +24,13 @@ pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author>
     (level >= FeatureLevel::PROVENANCE).then(|| body.author().unwrap_or(&THE_CLUSTER))
 }
 
-/// Notes that every change after this command has its time.
+/// Records that the time of every change after this command is kept.
 pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
     batch.put_value(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
 }
 
-/// The entry after which the changes of all stores have their times, and its own time; `None` below that level.
+/// The entry after which the changes of all stores have their times, and that entry's time; `None` below
+/// [`FeatureLevel::PROVENANCE`].
 pub fn timed_since(key_values: &dyn KeyValues) -> Result<Option<(Revision, TimestampMs)>, StoreError> {
     let Some(record) = key_values.stored_value(StoreId::DEFAULT, &[TIMES])? else { return Ok(None) };
     codec::decode(&record).map(Some).map_err(|e| StoreError::Corrupt { place: "times of writes", what: e.to_string() })
@@ -41,7 +42,7 @@ pub(super) fn note_time<B: StateBatch>(batch: &mut B, context: CommandContext<'_
     batch.put_value(StoreId::DEFAULT, &key, Some(&[]))
 }
 
-/// The latest of those commands that `is_wanted`, by its index and time.
+/// The index and time of the latest command that `note_time` has recorded and that `is_wanted` accepts.
 pub fn last_noted(
     key_values: &dyn KeyValues,
     is_wanted: impl Fn(Revision, TimestampMs) -> bool,
@@ -70,7 +71,7 @@ impl CommandContext<'_> {
         ChangeRecord { schema_changed: true, ..self.change(Vec::new(), metadata_json) }
     }
 
-    /// The time that each written tuple must keep by itself, since no record of the write does.
+    /// The time that each written tuple must store itself, where no record of the write keeps the time.
     pub(super) fn tuple_time(self) -> Option<TimestampMs> {
         self.write_time.filter(|_| self.author.is_none())
     }
@@ -89,7 +90,8 @@ pub(super) fn undo<S: StateStore>(
     context: CommandContext<'_>,
     UndoTuples { of: _, planned_at, write }: &UndoTuples,
 ) -> Result<Outcome, StoreError> {
-    // Of a deletion that history no longer needs, some nodes still have a trace, and others none.
+    // A deletion below the oldest readable revision has left a tombstone on some nodes and none on others, so nodes
+    // would disagree on whether a tuple has changed since.
     if *planned_at < store.oldest() {
         return Ok(Outcome::Refused(Refusal::ValidationOutdated));
     }

@@ -47,8 +47,7 @@ pub(super) fn forget<B: StateBatch>(
     Ok(())
 }
 
-// Decides what is remembered of a request that took effect, and how a repetition is answered. The only place that
-// checks this.
+// Decides what is remembered of a request that took effect, and how a repetition is answered. No other code decides this.
 
 /// The record of a `request` that had `outcome` at this revision and time of the cluster; `None` if it had no effect.
 #[must_use]

@@ -7,7 +7,7 @@ use super::command_context::CommandContext;
 use super::{preconditions, stores};
 use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
 
-/// Applies a change to such a store.
+/// Applies a change to a store whose language has models.
 pub(super) fn change<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
@@ -53,8 +53,8 @@ fn write_model<B: StateBatch>(
     Ok(Outcome::Done)
 }
 
-/// Validates the whole write before it writes anything. No tuple occurs twice in it. The tuples to write may have times of
-/// their own, which are those of an earlier system, and never in the future.
+/// Checks the whole write against the state before it writes anything. No tuple occurs twice in the write. The tuples
+/// to write may bring their own times from an earlier system; these times are never in the future.
 fn write_tuples<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,

@@ -29,7 +29,7 @@ fn first_match(view: &dyn ReadView, filter: &TupleFilter, now: TimestampMs) -> R
     Ok(found)
 }
 
-/// Refuses when a precondition does not hold, or when the known matches in `since` do not decide it.
+/// Refuses when a precondition does not hold, or when the prescanned matches in `since` do not decide it.
 pub(super) fn preconditions(
     view: &dyn ReadView,
     conditions: &[Precondition],
@@ -55,8 +55,8 @@ pub(super) fn preconditions(
     Ok(None)
 }
 
-/// Refuses when the command was validated against an outdated schema. The later one of two entries identifies the
-/// schema: the one that put it in force, and the one since which another version also validates writes.
+/// Refuses when the command was validated against an outdated schema. The later of two entries identifies the schema:
+/// the entry that activated it, and the entry since which another version also validates writes.
 pub(super) fn schema<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
@@ -156,7 +156,7 @@ pub(super) fn step(
             None
         }
         Some(DeletionMatches { tuples, end }) => {
-            // Whether all of them fitted is checked below.
+            // Whether all tuples fitted into the step is checked below.
             let _ = tuples.into_iter().try_for_each(take);
             end
         }
@@ -214,7 +214,7 @@ pub(super) struct OrphanGuards<'a> {
     pub(super) filters: &'a [TupleFilter],
     /// Up to this revision, the filters are known to match nothing.
     pub(super) validated_at: Revision,
-    /// The time by which everything that they do match has expired.
+    /// The time by which all tuples that the filters match have expired.
     pub(super) expired_by: TimestampMs,
 }
 

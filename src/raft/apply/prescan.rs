@@ -1,8 +1,8 @@
-//! Finds what wide filters match now, from the matches in an earlier state and from the writes since: the cost follows
-//! these, not the size of the store.
+//! Finds what wide filters match now, from the matches of a prescan and from the writes since: the cost depends on
+//! those matches and writes, not on the size of the store.
 //!
-//! Applying an entry blocks all others. So only a limited number of later writes is read; a proposer whose look is
-//! older must look again.
+//! Applying an entry blocks all other entries. So only a limited number of later writes is read; a proposer whose
+//! prescan is older must prescan again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,7 +14,7 @@ use quorate_storage::store::{ReadView, ScanOrder, StateStore, StoreError};
 
 use crate::{FeatureLevel, FilterMatches, PrescanResult, PrescannedChange};
 
-/// The number of updates since a look that apply reads at most.
+/// The maximum number of updates since a prescan that apply reads.
 pub(super) const MAX_UPDATES_SINCE_PRESCAN: usize = 50_000;
 
 /// The tuples that matched one of `filters` when they were written to `id` between two states, even if they changed
@@ -45,7 +45,7 @@ pub(super) fn written<S: StateStore>(
     Ok((!is_bounded || read <= MAX_UPDATES_SINCE_PRESCAN).then_some(written))
 }
 
-/// The matches of an earlier look, and the writes since.
+/// The matches of a prescan, and the writes since.
 pub(super) struct PrescanDelta<'a> {
     found: &'a PrescanResult,
     /// The tuples that matched one of the filters when they were written, even if they changed later.
@@ -61,8 +61,8 @@ pub(super) struct DeletionMatches {
 }
 
 impl<'a> PrescanDelta<'a> {
-    /// Reads the writes up to the state that `view` shows; `None` if that state does not follow from the one that was
-    /// looked at, or is too far ahead.
+    /// Reads the writes up to the state that `view` shows; `None` if that state does not follow from the prescanned
+    /// state, or is too far ahead.
     pub(super) fn read<S: StateStore>(
         store: &S,
         view: &dyn ReadView,
@@ -79,7 +79,7 @@ impl<'a> PrescanDelta<'a> {
         Ok(written.map(|written| Self { found, written }))
     }
 
-    /// The matches found for the precondition at `position`, if it was looked at.
+    /// The matches found for the precondition at `position`, if it was prescanned.
     pub(super) fn condition(&self, position: usize) -> Option<&'a FilterMatches> {
         self.found.conditions.get(position)?.as_ref()
     }
@@ -103,7 +103,7 @@ impl<'a> PrescanDelta<'a> {
         Ok(matches.all.then_some(false))
     }
 
-    /// The tuples after `after` that the deletion by `filter` concerns, if it was looked at.
+    /// The tuples after `after` that the deletion by `filter` concerns, if the filter was prescanned.
     pub(super) fn removed(
         &self,
         view: &dyn ReadView,

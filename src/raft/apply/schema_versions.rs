@@ -92,7 +92,7 @@ pub(super) fn change<S: StateStore>(
             let schema = schema.flatten().ok_or_else(missing)?;
             let language = store.view(id, store.applied())?.metadata().schema()?.map(|in_force| in_force.language);
             enforce(batch, context, id, language, &schema)?;
-            // Once in force, it is kept like all others.
+            // Once active, the version is kept like every other schema, and needs no entry here unless it is released.
             releases.kept.retain(|kept| kept.released || kept.id != *version);
             true
         }

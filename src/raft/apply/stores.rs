@@ -1,7 +1,7 @@
 //! Adding and deleting stores. Their content is not deleted here: each node removes it on its own when no readable
 //! state shows it any more.
 //!
-//! Both read the committed state, and no later entry is applied in the same batch. So the record of a store, read from
+//! Both commands read the committed state, and no later entry is applied in the same batch. So the record of a store, read from
 //! there, is right for every entry.
 
 use std::sync::Arc;

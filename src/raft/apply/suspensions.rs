@@ -6,7 +6,7 @@
 //! x | from | type \0 id      a suspension; `from` has 8 bytes, big-endian
 //! ```
 //!
-//! One that has ended stays for as long as a readable state has it.
+//! A suspension that has ended is kept for as long as it holds in a readable state.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::{ChangeSuspensions, Outcome, Refusal, SuspensionChange, codec};
 
 const KEY_VALUE_STORE: StoreId = StoreId::DEFAULT;
 const PREFIX: u8 = b'x';
-/// The last part of the limit, which only operators can use: the leavers of a directory must leave room for an incident.
+/// The last part of the limit, which only operators can use: suspensions of users who left a directory must leave room
+/// for the response to an incident.
 const RESERVED: usize = 1_000;
 
 fn key(Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
@@ -93,7 +94,8 @@ pub(super) fn change<B: StateBatch>(
     Ok(if terms.is_some() { Outcome::Done } else { Outcome::Deleted { count: count as u64, partial: false } })
 }
 
-/// Forgets the suspensions that no state from `oldest` on has, and those that ended first if too many have.
+/// Forgets the ended suspensions that hold in no state from `oldest` on. If too many ended suspensions remain, also
+/// forgets those that ended first.
 pub(super) fn forget_ended<B: StateBatch>(
     batch: &mut B,
     history: &mut Arc<SuspensionHistory>,

@@ -91,7 +91,7 @@ fn delete(resource: u8, limit: u64, allow_partial: bool) -> CommandBody {
     })
 }
 
-/// A change that was validated on an empty state, so that apply checks everything itself.
+/// A change that was prescanned on an empty state, so that apply checks everything itself.
 fn schema(replaces: Option<u64>, orphan_guards: Vec<TupleFilter>) -> CommandBody {
     schema_validated_at(0, 0, replaces, orphan_guards)
 }

@@ -66,7 +66,7 @@ pub(super) fn write<S: StateStore>(
     Ok(Outcome::Done)
 }
 
-/// The deletions of what stands beside `key` under its resource and relation.
+/// The deletions of the other tuples with the resource and relation of `key`.
 pub(super) fn other_values(tuples: &dyn TupleReader, key: &TupleKey) -> Result<Vec<TupleUpdate>, StoreError> {
     let filter = TupleFilter {
         resource_type: Some(key.resource.object_type.clone()),
@@ -173,7 +173,7 @@ pub(super) fn delete_step<S: StateStore>(
     })
 }
 
-/// Applies a change, using the known matches of its wide filters.
+/// Applies a change, using the prescanned matches of its wide filters.
 pub(super) fn apply_prescanned<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
@@ -246,8 +246,8 @@ pub(super) fn write_schema<S: StateStore>(
     if let Some(refusal) = preconditions::schema(batch, write.store, write.replaces)? {
         return Ok(Outcome::Refused(refusal));
     }
-    // Proposers see a rollout and do not get here, unless it begins in the meantime; and that changes what the schema
-    // was validated against.
+    // A proposer that sees a rollout does not propose a schema. This is reached only if the rollout began in the
+    // meantime, which changes what the schema was validated against.
     if let Some(rollout) = batch.releases(write.store)?.and_then(|releases| releases.rollout) {
         return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));
     }

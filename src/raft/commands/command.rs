@@ -1,5 +1,5 @@
-//! The commands that the log replicates. A command carries everything that apply needs, so that apply reads no clock
-//! and no configuration and compiles no schema.
+//! The commands that the log replicates, and their outcomes. A command carries everything that apply needs, so that
+//! apply reads no clock and no configuration and compiles no schema.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ pub enum CommandBody {
     CreateStore(CreateStore),
     /// Delete a store with all its content.
     DeleteStore(DeleteStore),
-    /// Change tuples, or remove those that match a filter, using matches found before.
+    /// Change tuples, or remove those that match a filter, using the matches of a prescan.
     Prescanned(PrescannedChange),
     /// Start or end the trial of another schema.
     SetShadow(SetShadow),
@@ -219,7 +219,7 @@ pub struct WriteTuples {
     pub store: StoreId,
     /// The schema that the updates were validated against; apply refuses when another is in force.
     pub schema_revision: Revision,
-    /// Validated on the state before the updates.
+    /// Evaluated on the state before the updates.
     pub preconditions: Vec<Precondition>,
     /// In the order of the request, no tuple twice.
     pub updates: Vec<TupleUpdate>,
@@ -242,7 +242,7 @@ impl WriteTuples {
 pub struct DeleteTuples {
     /// The store to change.
     pub store: StoreId,
-    /// Validated on the state before the removal.
+    /// Evaluated on the state before the removal.
     pub preconditions: Vec<Precondition>,
     /// What to remove.
     pub filter: TupleFilter,
@@ -288,7 +288,7 @@ pub struct WriteSchema {
     /// Up to this revision, the filters are known to match nothing: apply checks only later writes, so that its work
     /// does not grow with the data.
     pub validated_at: Revision,
-    /// The latest time by which a tuple that they do match has expired: before that time the check is not valid.
+    /// The time by which all tuples that the filters match have expired: before that time the proposer's check is not valid.
     pub expired_by: TimestampMs,
     /// The new text.
     pub text: String,
@@ -458,7 +458,8 @@ pub enum Refusal {
         /// The current version.
         current: Revision,
     },
-    /// What was found when the change was validated no longer decides it. Validate again.
+    /// What the proposer found in an earlier state (by a prescan, a check for orphans or the plan of an undo) no longer
+    /// decides the change. The proposer must read the state again.
     ValidationOutdated,
     /// The idempotency key was used for another request.
     KeyReused,

@@ -18,7 +18,7 @@ pub struct AuthoredChange {
     pub change: Box<CommandBody>,
 }
 
-/// Refuses an authored change within another: damaged bytes could nest them until the stack ends.
+/// Refuses an authored change within another: damaged bytes could nest them until the stack overflows.
 fn unnested<'de, D: Deserializer<'de>>(from: D) -> Result<Box<CommandBody>, D::Error> {
     thread_local! {
         static IS_WITHIN: Cell<bool> = const { Cell::new(false) };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CommandBody, CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
 
-/// A change to such a store. Variants are appended.
+/// A change to a store whose language has models. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpenfgaChange {
     /// Add a store with a label that differs from its name.
@@ -45,7 +45,7 @@ pub enum OpenfgaChange {
     },
 }
 
-/// A new model. Existing data never prevents it: tuples that it does not accept are ignored under it.
+/// A new model. Existing data never prevents writing a model: tuples that the model does not accept are ignored under it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteModel {
     /// The store to change.
@@ -61,11 +61,11 @@ pub struct WriteModel {
 pub struct OpenfgaWrite {
     /// The store to change.
     pub store: StoreId,
-    /// The latest model, if the tuples were validated by it; apply refuses if there is a later one.
+    /// The latest model, if the tuples were validated against it; apply refuses if there is a later model.
     pub latest: Option<Revision>,
     /// What to delete.
     pub deletes: Vec<TupleKey>,
-    /// Whether missing ones are ignored; otherwise the whole write is refused.
+    /// Whether missing tuples are ignored; otherwise the whole write is refused.
     pub ignores_missing: bool,
     /// What to write.
     pub writes: Vec<Tuple>,
@@ -131,12 +131,12 @@ impl OpenfgaChange {
     }
 }
 
-/// Why such a change is refused.
+/// Why an [`OpenfgaChange`] is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpenfgaRefusal {
-    /// There is a later model than the one that the tuples were validated by. Validate again.
+    /// The tuples were validated against a model that is no longer the latest. Validate again.
     Outdated {
-        /// The entry that wrote it.
+        /// The entry that wrote the latest model.
         current: Option<Revision>,
     },
     /// A tuple to be written exists.

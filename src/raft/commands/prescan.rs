@@ -1,5 +1,5 @@
-//! Changes with wide filters, such as all tuples of a type. The proposer has already searched for the matches, on a
-//! state of its own: so apply, which delays everything else, checks only those matches and the writes since.
+//! Prescanned changes: changes with wide filters, such as all tuples of a type. The proposer has already searched its
+//! own state for the matches: so apply, which delays everything else, checks only those matches and the writes since.
 
 use quorate_core::model::{Precondition, Revision, StoreId, TupleFilter, TupleKey};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub struct PrescannedChange {
     pub found: PrescanResult,
 }
 
-/// A change to tuples that depends on others.
+/// A change to tuples that depends on which other tuples exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TupleChange {
     /// Change tuples one by one.

@@ -87,7 +87,7 @@ pub enum WriteRefusal {
         /// The tuple.
         key: TupleKey,
     },
-    /// The matches of its wide filters have changed too much since it was validated. Validate again.
+    /// The matches of the change's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns a relation that it would write in.
     Owned {
@@ -159,7 +159,7 @@ pub enum DeleteRefusal {
         /// The limit.
         limit: u64,
     },
-    /// The matches of its wide filters have changed too much since it was validated. Validate again.
+    /// The matches of the deletion's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns the relation of some of the matching tuples.
     Owned {
@@ -209,7 +209,7 @@ impl Proposal for Deletion {
 /// Why a schema is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaRefusal {
-    /// The schema or the data is not what it was validated against. Validate again.
+    /// The schema or the data has changed since the new schema was validated. Validate again.
     Outdated,
     /// The schema would orphan a tuple.
     WouldOrphan {
@@ -233,7 +233,7 @@ impl Proposal for WriteSchema {
     fn read(outcome: &Outcome) -> Option<Result<(), SchemaRefusal>> {
         match outcome {
             Outcome::Done => Some(Ok(())),
-            // Validating again finds the rollout.
+            // The proposer finds the rollout when it validates again.
             Outcome::Refused(
                 Refusal::SchemaChanged { .. } | Refusal::ValidationOutdated | Refusal::RolloutUnderWay { .. },
             ) => Some(Err(SchemaRefusal::Outdated)),

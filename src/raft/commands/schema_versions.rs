@@ -77,8 +77,8 @@ impl ReleaseChange {
     }
 }
 
-/// The start of a rollout. The version is validated as if it replaced the active schema, so that no check remains when
-/// it does.
+/// The start of a rollout. The version is validated as if it replaced the active schema, so that nothing remains to be
+/// checked when the rollout finishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartRollout {
     /// The version, which must be kept.
@@ -114,7 +114,7 @@ pub enum ReleaseRefusal {
     },
     /// That version is not being rolled out.
     NoRollout,
-    /// The schema or the data is not what it was validated against. Validate again.
+    /// The schema or the data has changed since the version was validated. Validate again.
     Outdated,
     /// A tuple would be orphaned.
     WouldOrphan {

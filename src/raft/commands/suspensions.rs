@@ -24,15 +24,15 @@ pub struct ChangeSuspensions {
 /// What happens to the suspensions of a subject. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SuspensionChange {
-    /// Suspends it. Replaces the terms of a suspension of the same origin.
+    /// Suspends the subject. Replaces the terms of a suspension of the same origin.
     Suspend(Arc<SuspensionTerms>),
     /// Ends the suspension of one origin.
     Resume {
         /// The origin; `None` for an operator.
         origin: Option<SourceName>,
     },
-    /// Ends those whose time is over. The proposer has found them; apply checks each again, and leaves those that were
-    /// prolonged since.
+    /// Ends the suspensions whose time is over. The proposer has found them; apply checks each again, and leaves those
+    /// that were prolonged since.
     Expire {
         /// The time by a majority of the clocks; the cluster's time is not used.
         until: TimestampMs,
@@ -40,7 +40,7 @@ pub enum SuspensionChange {
 }
 
 impl ChangeSuspensions {
-    /// The store that it is about, if it is about one.
+    /// The store that the change is about; `None` if it is about all stores.
     pub(crate) fn store(&self) -> Option<StoreId> {
         match self.scope {
             SuspensionScope::AllStores => None,

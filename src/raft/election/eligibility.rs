@@ -141,11 +141,11 @@ impl Replica {
 // Chooses the node that stands for election first when the leader has fallen silent.
 //
 // openraft lets each voter wait for a random time, so that they do not all stand at once. If votes take about as long
-// to arrive as those times differ, they still do: each has voted for itself when another one asks, and nobody wins. So
+// to arrive as those times differ, they collide anyway: each has voted for itself when another voter asks, and nobody wins. So
 // one voter, the same in the view of all, stands before the others may. It first asks whether it would be elected,
 // which does not disturb a leader that a majority hears; and if it fails, the others follow at random as usual.
 
-/// The number of its attempts during one silence. By then the others have had their turns, too.
+/// The number of attempts of the first candidate during one silence. By then the other voters have had their turns, too.
 const ATTEMPTS: u32 = 4;
 
 /// The voter that stands first: the lowest id of those that may succeed `leader`.
@@ -172,7 +172,7 @@ impl Replica {
         (is_first && is_near && leader != self.node_id()).then_some((turn, Duration::from_millis(pause)))
     }
 
-    /// Stands for election first when it is this node's part, for as long as the replica lives.
+    /// Stands for election first when this node is the first candidate, for as long as the replica lives.
     pub(crate) async fn run_first_candidacy(replica: Weak<Self>, mut leader: LeaderWatch) {
         let mut attempts = 0;
         loop {

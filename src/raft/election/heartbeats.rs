@@ -1,9 +1,10 @@
 //! The leader's heartbeats.
 //!
-//! openraft could send them by itself, but waits for an answer only until the next one: at the pace that lets nearby
-//! members notice quickly that their leader is gone, no node could lead distant ones. So they are sent from here, at
-//! that pace, and openraft has a separate limit for answers ([`answer_limit`]). It sends one at a time to each member, and
-//! combines those that become due meanwhile into one when the answer arrives.
+//! openraft could send heartbeats by itself, but waits for an answer only until the next heartbeat is due. At a pace
+//! that lets nearby members notice quickly that their leader is gone, no node could then lead distant members. So
+//! heartbeats are triggered from here, at that pace, and openraft has a separate limit for answers
+//! (`timeouts::answer_limit`). openraft sends one heartbeat at a time to each member, and combines those that become
+//! due meanwhile into one when the answer arrives.
 
 use std::time::Duration;
 

@@ -26,17 +26,17 @@ use crate::replica::Replica;
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two questions to a leader that does not answer, or whose connections end repeatedly.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of questions that follow quickly: the rest of a connection that has just ended may accept them and fail.
+/// The number of probes that follow quickly: a connection that has just ended may still accept a probe, and then fail.
 const QUICK_PROBES: u32 = 5;
-/// The pause between quick questions.
+/// The pause between quick probes.
 const QUICK_PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of attempts of a voter in its turn: the others may notice a little later that the leader is gone.
 const ATTEMPTS: u32 = 4;
 /// Pause between two attempts, in addition to the round-trip time.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Returns once the process of node `id` at `address` has ended. A question to it opens the connection whose end is the
-/// sign.
+/// Returns once the process of node `id` at `address` has ended. A probe opens a connection to the node; the end of
+/// that connection is the sign.
 async fn ended(peers: &Peers, id: u64, address: &str) {
     let mut soon = 0;
     let mut rested = monotonic();

@@ -13,7 +13,7 @@ use crate::replica_options::ReplicaOptions;
 /// that a voter has to answer.
 ///
 /// A node outside of the home region begins after those inside have had their turn, and stays with the leader only
-/// until the first of them begins, so that it can vote for that one. With 1000 and 2000 ms, openraft's timeouts are 500
+/// until the first of them begins, so that it can vote for that candidate. With 1000 and 2000 ms, openraft's timeouts are 500
 /// and 1000, and nodes inside begin 1500 to 2000 ms after they last heard from the leader; outside, the timeouts are
 /// 1000 and 1500: such a node stays with the leader for 1500 ms and begins after 2500 to 3000.
 fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> (u64, u64) {
@@ -29,9 +29,9 @@ fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> 
 ///
 /// openraft calls this the heartbeat interval, and cancels a heartbeat's call after it. So a node can lead only if a
 /// majority of the voters answers within this time. That must be possible for distant voters too, so the limit is not
-/// the short time between two heartbeats; [`send_heartbeats`] sends those. It is two fifths of the lease:
+/// the short time between two heartbeats; `heartbeats::send_heartbeats` sends those. The limit is two fifths of the lease:
 /// if answers take three tenths, a lost heartbeat does not end the lease, since the previous and the next one are
-/// answered within the other three fifths; and an answer that is late by a tenth still counts. It must end before
+/// answered within the other three fifths; and an answer that is late by a tenth still counts. The limit must end before
 /// `shortest`, openraft's shortest election timeout.
 fn answer_limit(heartbeat: u64, shortest: u64, lease: u64) -> u64 {
     heartbeat.max(lease * 2 / 5).min(shortest - 1)

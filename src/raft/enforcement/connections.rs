@@ -73,7 +73,7 @@ impl LocalPoints {
             if !new.is_empty() {
                 Arc::make_mut(known).extend(new);
             }
-            // No notification: whoever still has to read this entry for a point looks here afterwards.
+            // No notification: a task that still has to read this entry for a point checks the awaited revisions afterwards.
             false
         });
         if self.has_unasked(awaited) {
@@ -188,7 +188,7 @@ impl PointConnection {
         }
     }
 
-    /// Notifies that the point's account has advanced.
+    /// Notifies waiting writes that the point's delivery state has advanced.
     pub fn moved(&self) {
         self.points.here.moved();
     }
@@ -207,7 +207,7 @@ impl PointConnection {
     }
 
     /// Records that the connection has ended. The point's confirmations still count until this value is dropped.
-    /// Returns whether more can still become known of the point.
+    /// Returns whether the point may still turn out to decide by a later state: only a scoped point can.
     pub fn gone(&self) -> bool {
         let mut may_say_more = false;
         self.points.here.change(|known| {

@@ -119,8 +119,8 @@ impl EnforcementPoints {
         Ok(leases)
     }
 
-    /// The points that may still allow something without the write at `at`. Returns an empty list as soon as there are
-    /// none, and at the latest after `max_silence`.
+    /// The points that may still allow something without the write at `at`. Returns as soon as there are none, and at
+    /// the latest after `timeout`.
     async fn missing_after(self: &Arc<Self>, store: StoreId, at: Revision, timeout: Duration) -> MissingPoints {
         let until = monotonic() + timeout;
         if !self.has_applied(at, until).await {
@@ -158,7 +158,7 @@ impl EnforcementPoints {
             }
             tokio::select! {
                 _ = confirmed.changed() => {}
-                // After the end of the replica, this would return at once, for ever.
+                // The pattern skips an error: after the end of the replica, `changed` fails at once, and the loop would spin.
                 Ok(()) = table.changed() => {}
                 () = tokio::time::sleep(next) => {}
             }

@@ -1,9 +1,10 @@
 //! Enforcement points: processes that answer checks next to an application. Writes can wait for them.
 //!
 //! Reads downward: `wait` (a write waits, on any node) → `leases` (the leader knows which points are missing) →
-//! `connections` (the points that are connected to one node). `registration` has the log entries about points, and
-//! `quorate_core::enforcement` the rules. A point may connect to any node, and each node reports to the leader what its points
-//! confirm. `nodes` lets a change of suspensions wait for the nodes, too.
+//! `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the leader,
+//! `messages` has what nodes send each other, `registration` the log entries about points, and
+//! `quorate_core::enforcement` the rules. A point may connect to any node, and each node reports to the leader what its
+//! points confirm. `nodes` lets a change of suspensions wait for the nodes, too.
 
 mod connections;
 mod leases;
@@ -43,7 +44,7 @@ pub struct EnforcementPoints {
     proposer: Arc<Proposer>,
     applied: watch::Receiver<AppliedMark>,
     table: watch::Receiver<Arc<PointTable>>,
-    /// The origin of the times in the barrier's rules.
+    /// The origin of the times that are passed to the rules in `quorate_core::enforcement`.
     begun: Instant,
     here: LocalPoints,
     leader_leases: Mutex<LeaderLeases>,

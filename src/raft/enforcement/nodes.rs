@@ -1,7 +1,8 @@
-//! Lets a change wait for the nodes, too: until none of them answers from a state before it.
+//! Lets a change wait for the nodes, too: until no node answers from a state before the change.
 //!
-//! A node that does not respond is waited out. It knows the age of its state from its last confirmation by a quorum, and
-//! one that lacks the change had that before the change was committed. So it stops answering within the ceiling.
+//! A node that does not respond is waited out. A node counts the age of its state from its last confirmation by a
+//! quorum, and a node that lacks the change got that confirmation before the change was committed. So it stops
+//! answering within the ceiling.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::codec;
 use crate::leader::LeaderWatch;
 use crate::network::{MessageKind, Peers, Rpc};
 
-/// How long a node waits for the entry before it says that it lacks it.
+/// How long a node waits for the entry before it reports that it lacks the entry.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause before a node is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

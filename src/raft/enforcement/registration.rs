@@ -1,4 +1,4 @@
-//! The log's entries about enforcement points: one is registered, fenced, or removed.
+//! The log's entries about enforcement points: a point is registered, fenced or removed, or the mode of decisions is set.
 
 use quorate_core::model::{PointName, Revision, StoreId, TypeEnforcementMode, TypeName};
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@ use super::messages::{PointRequest, Renewal, RenewalResult, RenewalResults};
 const RENEWAL_BATCH_DELAY: Duration = Duration::from_millis(50);
 /// Time limit for the leader to grant them. Points ask again each second.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a leader is asked again that granted nothing, or the one after it.
+/// Pause after a leader granted nothing, before that leader or its successor is asked again.
 const RENEWAL_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The number of renewals that may wait: there are no more points.
 pub(super) const MAX_WAITING: usize = quorate_core::model::limits::POINTS;
@@ -35,7 +35,7 @@ impl EnforcementPoints {
         let renewals: Vec<Renewal> = together.iter().map(|(renewal, _)| *renewal).collect();
         let asked = PointRequest::Renew(renewals);
         let deadline = monotonic() + GRANT_TIMEOUT;
-        // The next leader is asked at once: the leases of before may be about to end.
+        // The next leader is asked at once: the current leases may be about to end.
         let leases = loop {
             match self.ask_leader::<RenewalResults>(&asked, deadline).await {
                 Some(Ok(leases)) => break leases,

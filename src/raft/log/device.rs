@@ -1,4 +1,5 @@
-//! The storage under the log: keys and values in key order, written in memory first and durable after a sync.
+//! The storage under the log: keys and values in key order, written in memory first and durable after a sync. Also the
+//! errors of opening and reading a log.
 //!
 //! The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
 //! unsynced data in a crash.
@@ -77,8 +78,6 @@ pub trait LogDevice: Send + Sync + 'static {
     /// The value of the last entry with a key in `from..end`.
     fn last(&self, from: &[u8], end: &[u8]) -> io::Result<Option<Vec<u8>>>;
 }
-
-// Opens a log; defines its handle and its identity record.
 
 /// Why the log could not be opened or read.
 #[derive(Debug, thiserror::Error)]

@@ -103,7 +103,7 @@ impl Drop for Flusher {
         self.shared.queue.lock().stopping = true;
         self.shared.wake.notify_one();
         if let Some(thread) = self.thread.take() {
-            // This cannot be that thread itself: completions only send on channels and never own the log.
+            // The current thread cannot be the flusher's: completions only send on channels and never own the log.
             let _ = thread.join();
         }
     }

@@ -1,7 +1,7 @@
 //! The replicated log on its own RocksDB, with group commit.
 //!
-//! Reads downward: `storage` (openraft's trait, a cache of the last entries, and the interface below) → `rocks` →
-//! `flusher` (one fsync for many writers) → `sync_position` (the end of the synced log) → `keys`.
+//! Reads downward: `storage` (openraft's trait, with an `entry_cache` of the last entries) → `device` (the interface
+//! below) → `rocks` → `flusher` (one fsync for many writers) → `sync_position` (the end of the synced log) → `keys`.
 
 mod device;
 mod entry_cache;

@@ -1,4 +1,4 @@
-//! The log's device on RocksDB.
+//! The log's device on RocksDB, and the thread that frees the disk space of purged entries.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(crate) struct RocksDevice {
     flusher: Flusher,
     trimmer: Trimmer,
     db: Arc<DB>,
-    /// The index after the last entry, or less, but never more.
+    /// The index after the last entry. It may be too low, but is never too high.
     end: Arc<AtomicU64>,
     /// The position that was synced before the database was opened.
     found: Option<SyncPosition>,
@@ -150,7 +150,7 @@ struct Trimmer {
 }
 
 impl Trimmer {
-    /// Starts trimming, unless it is already running: the next call handles what this one misses.
+    /// Starts trimming, unless it is already running: the next call handles the entries that this call misses.
     fn trim(&self, end: &[u8]) {
         let mut thread = self.thread.lock();
         if thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
@@ -180,7 +180,7 @@ impl Trimmer {
 impl Drop for Trimmer {
     fn drop(&mut self) {
         if let Some(thread) = self.thread.get_mut().take() {
-            // The next purge handles what this one leaves.
+            // The next purge handles the entries that the cancelled trimming leaves.
             self.db.cancel_all_background_work(false);
             let _ = thread.join();
         }

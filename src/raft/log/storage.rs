@@ -93,9 +93,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let known = *self.inner.vote.lock();
-        // A record that this node's candidate won is no new promise, so it needs no fsync: without it, this is a node
-        // that gave the same vote and has heard nothing since. Entries of the new leader come after this record on
-        // disk.
+        // Recording that the candidate of this node's vote has won is no new promise, so it needs no fsync: if the
+        // record is lost, the node has given the same vote and has heard nothing since. Entries of the new leader come
+        // after this record on disk.
         if known.is_some_and(|known| vote.committed && known.leader_id == vote.leader_id) {
             self.inner.device.write(vec![put_record(Record::Vote, vote)])?
         } else {
@@ -127,7 +127,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut changes = Vec::new();
         let mut appended = Vec::new();
-        // Only a hint, which is not worth a write of its own.
+        // The committed index is only a hint, which is not worth a write of its own.
         changes.extend(self.inner.committed.lock().take().map(|committed| put_record(Record::Committed, &committed)));
         let mut end = *self.inner.end.lock();
         for entry in entries {
@@ -252,7 +252,7 @@ impl LogStore {
             return Err(LogError::Hole { index });
         }
         log_warn!(missing, index, "the log ends before entries that were not synced when the power failed");
-        // The hint may name an entry that is removed.
+        // The recorded committed index may name an entry that is removed.
         let hint = put_record(Record::Committed, &None::<LogId>);
         self.inner.device.write(vec![remove(&keys::entry(missing), &keys::entries_end()), hint])?;
         Ok(Some(missing))
@@ -356,7 +356,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         if from >= end { Ok(Vec::new()) } else { self.read(from, end, usize::MAX) }
     }
 
-    /// In parts: after a restart, a node may have to apply far more than fits into memory.
+    /// Reads in parts: after a restart, a node may have to apply far more than fits into memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,

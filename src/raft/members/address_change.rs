@@ -83,7 +83,7 @@ impl Replica {
     /// On the leader: changes the address of `node_id` to `address`, where it must answer.
     pub(super) async fn move_member(&self, node_id: u64, address: NodeAddress) -> Result<(), MemberChangeError> {
         if node_id != self.node_id() {
-            // Any answer proves that it is that node: an envelope names its recipient.
+            // Any answer proves that `node_id` is at the address: an envelope names its recipient, and other nodes refuse it.
             let looked = self.peers().call(
                 Rpc::ReadIndex,
                 &address.peer,

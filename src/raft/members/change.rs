@@ -114,7 +114,7 @@ pub enum MemberChangeError {
         /// The leader.
         leader: u64,
     },
-    /// It would leave voters without a majority that answers, and nothing could be committed any more.
+    /// The change would leave voters without a majority that answers, and nothing could be committed any more.
     #[error(
         "nothing was changed: of the voters {voters:?} only {answering:?} answer, which is no majority; start the others, or \
          remove those that are gone, and try again"
@@ -122,7 +122,7 @@ pub enum MemberChangeError {
     QuorumAtRisk {
         /// The voters before the change, or after it.
         voters: BTreeSet<u64>,
-        /// Those of them that answer.
+        /// The voters that answer.
         answering: BTreeSet<u64>,
     },
     /// A cluster needs at least one voter.
@@ -195,8 +195,8 @@ pub enum MemberChangeError {
 }
 
 impl MemberChangeError {
-    /// Whether the same change should soon be requested again. Once it was `begun`, also if another change is under
-    /// way: the next leader may be busy finishing this one.
+    /// Whether the same change should soon be requested again. If the change was `begun`, that includes the case that
+    /// another change is under way: the next leader may be busy finishing the change that was begun.
     pub(super) fn passes(&self, begun: bool) -> bool {
         match self {
             Self::NotLeader { .. } | Self::Interrupted => true,

@@ -93,7 +93,8 @@ impl Replica {
         MembershipView { cannot_lead: self.peers().cannot_lead(), ..membership }
     }
 
-    /// How long followers keep a leader that they do not hear from, and this leader a member.
+    /// How long followers keep a leader that they do not hear from, and how long this leader counts a silent member as
+    /// answering.
     pub(crate) fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.raft().config().election_timeout_max)
     }

@@ -2,7 +2,8 @@
 //!
 //! Reads downward: `request` (any node: finds the leader and asks it) → `leader_transfer`, `reconfiguration` and
 //! `upgrade` (on the leader) → `safety_rules` (which changes are safe, on plain values) → `change` (the requests and
-//! their results).
+//! their results). `join` admits new nodes, `address_change` and `localities` replicate where members are, and
+//! `leader_placement` moves leadership to the home region.
 
 mod address_change;
 mod change;

@@ -123,7 +123,7 @@ impl Replica {
         }
         let at = self.commit(ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))).await?;
         if safety_rules::answers(&membership, node_id).is_ok() {
-            // The node may fall silent now; then it learns of the change when it comes back, or need not.
+            // The node may fall silent now; then it learns of the change when it comes back, if it ever does.
             let heard = move |metrics: &RaftMetrics<TypeConfig>| {
                 let matched = metrics.replication.as_ref().and_then(|all| all.get(&node_id).copied().flatten());
                 matched.is_none_or(|matched| matched.index >= at)
@@ -227,8 +227,8 @@ impl Replica {
         let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
         match committed.map_err(unknown)?.map_err(failed) {
             Ok(last) => {
-                // openraft's metrics show the membership a moment later, and the next change must be checked by the new
-                // one.
+                // openraft's metrics show the membership a moment later, and the next change must be checked against
+                // the new membership.
                 let at = Some(last.log_id);
                 let told = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
                 let _ = self.raft().wait(Some(self.election_timeout())).metrics(told, "a change to the members").await;

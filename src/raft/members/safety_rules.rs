@@ -1,4 +1,5 @@
-//! Decides which changes to the members are safe, on plain values, so that every case can be tested.
+//! Decides which changes to the members are safe, from the leader's view of the members. That view consists of plain
+//! values, so that every case can be tested.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

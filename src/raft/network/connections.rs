@@ -1,8 +1,8 @@
 //! Connections to the other nodes. Each has a class of traffic, and is replaced when it no longer carries answers.
 //!
 //! One lazily opened HTTP/2 connection for each address and [`TrafficClass`], so that a snapshot or a large append never delays
-//! a heartbeat. A late answer does not end a connection, but [silence](SILENCE) does: after a partition the next call starts
-//! with a new connection instead of waiting for TCP's backoff.
+//! a heartbeat. A late answer does not end a connection, but [silence](MAX_SILENCE) does: after a partition the next
+//! call starts with a new connection instead of waiting for TCP's backoff.
 //!
 //! Messages that are frequent go over one long-lived [stream](MessageStream) of their connection. Whatever cannot go there at
 //! the moment is a call of its own: while the stream is being opened, or if the other node's version has none.
@@ -280,8 +280,8 @@ impl CallError {
 /// A connection for short messages is abandoned after this long without any answer while one is due. TCP would retry by
 /// itself, but after a partition it would wait as long again as the partition lasted.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// The same for a connection that carries much data. It has one message at a time, which gets the time that it needs:
-/// the next one begins after its answer or its timeout.
+/// The limit of silence for a connection that carries much data. Such a connection has one message at a time, which
+/// gets the time that it needs: the next message begins after its answer or its timeout.
 const LONG_SILENCE: Duration = Duration::from_secs(5);
 
 /// The purpose of a connection.
@@ -349,7 +349,7 @@ pub(super) struct PeerConnection {
     given_up: CancellationToken,
 }
 
-/// How long a node gets calls after it did not know streams: it runs an older version, and will be upgraded.
+/// How long a node that did not know streams gets single calls instead: it runs an older version, and will be upgraded.
 const WITHOUT_STREAM: Duration = Duration::from_secs(60);
 
 /// The stream of a connection.
@@ -365,7 +365,7 @@ enum StreamState {
     Unsupported(Instant),
 }
 
-/// Lets the next message open a stream if this one is not accepted, or its sender gives up before.
+/// Lets the next message open a stream if the stream being opened is not accepted, or its sender gives up before.
 struct StreamOpening<'a>(&'a Mutex<StreamState>);
 
 impl Drop for StreamOpening<'_> {
@@ -386,7 +386,7 @@ struct ConnectionState {
 }
 
 impl PeerConnection {
-    /// Creates a line over `channel`, whose sockets are counted. `interrupted`: it replaces a silent one.
+    /// Creates a connection over `channel`, whose sockets are counted. `interrupted` says that it replaces a silent connection.
     pub(super) fn new(lane: TrafficClass, (channel, sockets): (Channel, Sockets), interrupted: bool) -> Self {
         let state = ConnectionState { owing_since: None, interrupted };
         let state = Arc::new(Mutex::new(state));
@@ -397,7 +397,7 @@ impl PeerConnection {
 
     /// Sends `envelope` over the stream, and waits for the outcome. Returns the envelope if it must be a call.
     async fn over_stream(&self, address: &str, envelope: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
-        // What is too long for a message would end the stream.
+        // A payload that is too long for a message would end the stream.
         if !self.lane.has_stream() || envelope.payload.len() > RECORD_BYTES {
             return Err(envelope);
         }
@@ -421,7 +421,8 @@ impl PeerConnection {
         }
     }
 
-    /// Does the same with the first message, after which the other node accepts the stream or refuses it.
+    /// Opens the stream with its first message, and waits for the outcome. The other node accepts or refuses the stream
+    /// after that message.
     async fn open_stream(&self, address: &str, first: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
         let opening = StreamOpening(&self.stream);
         let (stream, requests) = MessageStream::new(address.to_owned());
@@ -433,7 +434,7 @@ impl PeerConnection {
                 drop(opening);
                 Ok(pending.await)
             }
-            // It has done nothing with the message.
+            // The other node has done nothing with the message.
             Err(status) if status.code() == Code::Unimplemented => {
                 *self.stream.lock() = StreamState::Unsupported(monotonic());
                 Err(first)
@@ -469,7 +470,7 @@ impl PeerConnection {
         answered && was_interrupted
     }
 
-    /// Whether an answer is due for so long that none can be expected.
+    /// Whether an answer has been due for so long that none can be expected.
     pub(super) fn is_silent(&self) -> bool {
         self.state.lock().owing_since.is_some_and(|since| monotonic().duration_since(since) >= self.lane.silence())
     }

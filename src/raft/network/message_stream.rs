@@ -153,7 +153,7 @@ impl Requests {
         let connection = if state.is_closed && state.pending.is_empty() { state.connection.take() } else { None };
         drop(state);
         connection.into_iter().for_each(Waker::wake);
-        // Without a caller, it has just given up.
+        // If there is no caller, the caller has just given up.
         if let Some(caller) = caller {
             let _ = caller.send(outcome);
         }
@@ -346,7 +346,8 @@ where
         }
     }
 
-    /// Begins the work for `request`, or ends it if the caller has given up. Returns the reply if it is refused.
+    /// Begins the work for `request`, or ends that work if the caller has given up. Returns the reply if the request is
+    /// refused.
     fn begin(&mut self, StreamRequest { number, message }: StreamRequest) -> Result<Option<StreamReply>, Status> {
         let Some(message) = message else {
             self.aborts.remove(&number).inspect(AbortHandle::abort);

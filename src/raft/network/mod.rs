@@ -1,6 +1,7 @@
 //! Communication between nodes: `envelope` (sender and receiver, the sender's feature levels and locality) →
 //! `transport` (the interface) → `connections` (gRPC), with a `message_stream` for frequent messages → `peers` (calls) →
-//! `outbound` (openraft's network) and `inbound` (the service that answers).
+//! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
+//! itself, `acknowledgements` detects lost logs, and `snapshot_sender` and `snapshot_delegation` send snapshots.
 
 mod acknowledgements;
 mod announcement;

@@ -346,7 +346,7 @@ impl Peers {
 
 // The round-trip time of another member, its wall clock, and whether that member could lead.
 
-/// The number of recent answers of which the quickest counts: any extra time of the others is not due to distance.
+/// The number of recent answers of which the quickest counts: the extra time of slower answers is not due to distance.
 const ROUND_TRIP_SAMPLES: usize = 6;
 /// With fewer answers the time is unknown: the first ones may have waited for a connection, or for a node that had just
 /// started.
@@ -368,8 +368,9 @@ pub(super) struct PeerMeasurements {
     pub(super) clock_ahead: Option<i64>,
 }
 
-/// How far a clock that said `said` is at least ahead of one that says `own` now, in milliseconds. The answer took
-/// `took`, and may have been given at any time since the question. 0 stands for a time that is not known.
+/// How far a clock that reported `said` is at least ahead of this node's clock, which reads `own` now, in milliseconds.
+/// The answer took `took`, and may have been given at any time since the question. 0 stands for a time that is not
+/// known.
 pub(super) fn clock_ahead(said: u64, own: u64, took: Duration) -> Option<i64> {
     if said == 0 || own == 0 {
         return None;

@@ -56,7 +56,7 @@ pub(crate) enum DelegationError {
 }
 
 /// Asks a member near the receiver to send it a snapshot. Returns the receiver's answer; `None` if no nearby member can
-/// do it, and an error if one began.
+/// send a snapshot, and an error if a transfer began and was interrupted.
 pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<Option<Vec<u8>>, String> {
     for node_id in near(peers, delegation.to) {
         let Some(address) = peers.address(node_id) else { continue };
@@ -190,8 +190,8 @@ struct ActiveDelegation {
 }
 
 impl ActiveDelegations {
-    /// The outcome of what is `asked`. If that is a new errand, the caller must run it, and gets the sender for its
-    /// outcome.
+    /// The outcome of the delegation `asked`. If the delegation is new, the caller must run the transfer, and gets the
+    /// sender for its outcome.
     pub(super) fn begin(
         &self,
         asked: &Delegation,
@@ -205,7 +205,7 @@ impl ActiveDelegations {
         (outcome, Some(outcome_sender))
     }
 
-    /// Removes the errand with this outcome, if it is still the current one for the receiver.
+    /// Removes the delegation with this outcome, if it is still the current one for the receiver.
     pub(super) fn end(&self, to: u64, outcome: &watch::Receiver<DelegationResult>) {
         let mut delegations = self.0.lock();
         if delegations.get(&to).is_some_and(|known| known.outcome.same_channel(outcome)) {

@@ -76,7 +76,7 @@ pub struct BackupState {
     pub applied: AppliedMark,
     /// Its feature level.
     pub level: FeatureLevel,
-    /// Who was suspended in the states that it has.
+    /// Who was suspended in the states that the backup has.
     pub suspensions: Arc<SuspensionHistory>,
 }
 

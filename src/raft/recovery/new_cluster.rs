@@ -75,12 +75,12 @@ pub(super) async fn found<S: StateStore>(
 // The clusters whose zookies are still valid here: those that this one was restored from, if its operator kept their
 // zookies.
 //
-// A zookie of one of them names an index up to that of the backup, and the same state there. Beyond it, this cluster's
+// Up to the index of the backup, a zookie of a previous cluster names the same state here. Beyond that index, this cluster's
 // indexes belong to other entries: the state that such a zookie saw is lost, and no state of this cluster will ever
 // contain it. The new lineage in every zookie of this cluster distinguishes the two, so an index is never taken for
 // the other cluster's.
 
-/// The maximum number that is remembered; the oldest are dropped first.
+/// The maximum number of previous clusters that are remembered; the oldest are dropped first.
 const MAX_PREVIOUS_CLUSTERS: usize = 16;
 
 /// A cluster that this one continues.

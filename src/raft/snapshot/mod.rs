@@ -1,5 +1,5 @@
-//! Snapshots: a checkpoint of the state store as a folder of files, with its log position and members, and the folder
-//! that holds it.
+//! Snapshots: a checkpoint of the state store as a folder of `files`, with its log position and members. `folder` holds
+//! a node's current snapshot, `build` makes snapshots on request, and `receiver` takes those of other nodes.
 
 mod build;
 mod files;

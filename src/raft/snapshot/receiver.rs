@@ -89,8 +89,8 @@ impl IncomingFolder {
         wanted.iter().map(have).collect()
     }
 
-    /// Receives `files`, of which `have` gives the number of bytes already here (none if it is empty), to make the
-    /// snapshot `into` of them.
+    /// Receives `files` to make a snapshot in the folder `into`. `have` gives the number of bytes of each file that are
+    /// already here; none if it is empty.
     pub(super) fn receive(
         &self,
         files: Vec<FileEntry>,

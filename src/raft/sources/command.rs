@@ -121,7 +121,7 @@ pub enum SourceChange {
         schema_revision: Revision,
         /// The rows whose relationships that schema accepts.
         accepted: Vec<RowName>,
-        /// Whether all rows that wait for a schema were validated by that schema.
+        /// Whether all rows that wait for a schema were validated against that schema.
         all: bool,
         /// Failed rows that the connector should send again.
         handed_back: Vec<RowName>,
@@ -140,7 +140,7 @@ pub enum SourceChange {
     RemoveStep {
         /// Rows.
         rows: Vec<RowName>,
-        /// Other keys of the key-value table.
+        /// The source's other keys in the key-value table.
         others: Vec<Vec<u8>>,
         /// Whether this is the last step: nothing else was found.
         last: bool,
@@ -196,7 +196,7 @@ pub struct SourceReport {
     pub epoch: u64,
     /// The source's counts after the command.
     pub counts: SourceCounts,
-    /// The schema by which all rows that wait for a schema were validated.
+    /// The schema against which all rows that wait for a schema were validated.
     pub validated_by: Option<Revision>,
 }
 

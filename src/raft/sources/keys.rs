@@ -1,4 +1,4 @@
-//! The keys of a key-value table.
+//! The keys under which a store's key-value table holds the data of sources, and the scans over them.
 //!
 //! ```text
 //! s | name                                what is known of a source, and its number
@@ -25,7 +25,7 @@ const OWNERS: u8 = b'o';
 /// Whether a visitor continues.
 type Flow = Result<ControlFlow<()>, StoreError>;
 
-/// A key of a key-value table.
+/// A key of a source's data in the key-value table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SourceKey<'a> {
     /// A source.
@@ -152,7 +152,7 @@ pub(super) fn deleted_before(
     Ok(found)
 }
 
-/// Returns at most `max_count` keys that a source without rows still has, other than its own.
+/// Returns at most `max_count` keys that a source without rows still has, other than the key of the source's own record.
 pub fn leftovers(
     SourceRows { key_values, store, number }: SourceRows<'_>,
     max_count: usize,

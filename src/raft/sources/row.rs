@@ -1,5 +1,5 @@
-//! The record of a row: its version, and the relationships that it gives. There may be tens of millions of them, so
-//! each has only a few dozen bytes.
+//! The record of a row: its version, and the relationships that it gives; and the searches for rows. There may be tens
+//! of millions of rows, so each record has only a few dozen bytes.
 //!
 //! ```text
 //! format = 1 | state | round | version | part | …of the state | content

@@ -32,7 +32,7 @@ pub enum ReconcileReason {
     New,
     /// Its mapping or its relations have changed.
     MappingChanged,
-    /// It is another source, whose versions cannot be compared with the previous ones.
+    /// The connector reads from another origin than before, whose versions cannot be compared with the previous ones.
     SourceChanged,
     /// The cluster may lack data that the source does not send again.
     ClusterRestored,
@@ -123,7 +123,7 @@ impl SourceCounts {
 /// The stored state of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceState {
-    /// The number in its key-value table keys: the index of the entry that registered it.
+    /// The number in the source's keys in the key-value table: the index of the entry that registered the source.
     pub number: u64,
     /// The relations that it owns, sorted.
     pub relations: Vec<OwnedRelation>,
@@ -165,7 +165,7 @@ pub struct SourceState {
     pub confirmed: bool,
     /// The counts of its rows.
     pub counts: SourceCounts,
-    /// The schema by which all rows that wait for a schema were validated.
+    /// The schema against which all rows that wait for a schema were validated.
     pub validated_by: Option<Revision>,
 }
 
@@ -292,7 +292,7 @@ impl SourceHealth {
 }
 
 impl SourceState {
-    /// What its connector found out about it.
+    /// What the connector found out about the source.
     #[must_use]
     pub fn findings(&self) -> SourceFindings {
         let found = SourceFindings::of(&self.position);

@@ -67,7 +67,7 @@ impl Graphs {
     ) -> Result<BackfillResult, StoreError> {
         let begin = Instant::now();
         let epoch = self.lock().epoch;
-        // Not beyond the other graphs: later changes are fed to this graph too, once it is added.
+        // Not beyond the revision of the other graphs: later changes are fed to this graph too, once it is added.
         let mut through = self.reached().revision();
         let view = state.view(store, through)?;
         let mut writer = GraphWriter::new(scope, self.reached().clone());
@@ -166,7 +166,7 @@ fn never(store: StoreId, full: GraphFull) -> BackfillResult {
     BackfillResult::Never
 }
 
-/// Feeds the changes after the first revision and up to the last one from the changelog, and returns their number.
+/// Feeds the changelog's changes in `(after, through]` to the graph, and returns their number.
 fn catch_up(
     state: &dyn StateStore,
     store: StoreId,

@@ -229,7 +229,7 @@ impl CommitObserver for Graphs {
                 StoreChange::DeleteStore => {
                     self.drop_graph(&mut maintained, store);
                     self.show(store, None);
-                    // So that the graph is dropped.
+                    // Wakes the filling thread, which drops the graph.
                     (self.wake)();
                     continue;
                 }
@@ -249,7 +249,7 @@ impl CommitObserver for Graphs {
             let before = std::mem::replace(&mut kept.bytes, kept.writer.size().bytes);
             *bytes = (*bytes + kept.bytes).saturating_sub(before);
             if *bytes > self.budget {
-                // A refilled graph has no names of deleted objects, and holds no more than has room.
+                // A refilled graph has no names of deleted objects, and holds only the relations that fit into the budget.
                 log_info!(%store, "the graph in memory has exceeded its budget, and is filled again");
                 self.drop_graph(&mut maintained, store);
                 self.want(store);

@@ -39,7 +39,7 @@ struct GraphedReader<'a> {
 }
 
 impl GraphedReader<'_> {
-    /// What the graph says, or else the store.
+    /// The graph's answer, or the store's if the graph does not hold the data.
     fn first<T>(
         &self,
         in_graph: Result<T, StoreError>,
@@ -57,7 +57,7 @@ impl TupleReader for GraphedReader<'_> {
         self.first(self.view.graph.lookup(key), |stored| stored.lookup(key))
     }
 
-    /// The graph holds all of a relation or nothing, so only one of both ever sees a hint.
+    /// The graph holds all of a relation or nothing, so a hint is only ever used by the graph or only by the store.
     fn probe(&self, probe: Probe<'_>, hint: &mut ProbeHint) -> Result<Option<Qualifiers>, StoreError> {
         self.first(self.view.graph.probe(probe, hint), |stored| stored.probe(probe, hint))
     }

@@ -1,5 +1,5 @@
-//! Checkpoints: the interface of stores that copy their whole state as files, and the description of such a copy. The in-
-//! memory store implements the interface with a single file.
+//! Checkpoints: the interface of stores that copy their whole state as files, and the description of such a copy. The
+//! in-memory store implements the interface with a single file.
 
 use std::fs;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Tracks which rows give a relationship. Two rows may give the same one: it is removed with the last of them.
 //!
 //! A relationship that only one row gives needs no record of that: it exists, and was written since the source has
-//! owned its relation. If several rows give it, a record in the key-value table counts them, by the qualifiers that they give
-//! it.
+//! owned its relation. If several rows give it, a record in the key-value table counts those rows, by the qualifiers
+//! that they give it.
 //!
 //! All rows of an entry are counted before anything is written. So a relationship that moves from one row to another
 //! does not change, and none is written twice.
@@ -101,7 +101,7 @@ fn by_strength(a: &Qualifiers, b: &Qualifiers) -> Ordering {
 }
 
 impl ReferenceCounts {
-    /// Reads everything that will be needed at once.
+    /// Prefetches, in one read, everything that the changes will need.
     pub(super) fn fetch<'a, B: StateBatch>(
         batch: &mut B,
         store: StoreId,
@@ -184,7 +184,7 @@ impl ReferenceCounts {
                     batch.delete(store, context.at, &key)?;
                     updates.push(told.deletion(key, current, &Qualifiers::default()));
                 }
-                // Unchanged, or not the source's own, which a reconcile removes.
+                // The relationship is unchanged, or it is not the source's own and is left for a reconcile to remove.
                 (Some(_), _) | (None, None) => {}
             }
         }
@@ -192,7 +192,7 @@ impl ReferenceCounts {
     }
 }
 
-/// Removes relationships of the source's relations that were written before it owned these, and that no row gives.
+/// Removes stray relationships: those that were written before the source owned their relation, and that no row gives.
 pub(super) fn remove_strays<B: StateBatch>(
     batch: &mut B,
     store: StoreId,

@@ -1,4 +1,4 @@
-//! The feature level and the features that need it: raised once and for good, by the members that it was validated for,
+//! The feature level and the features that need it: raised once and for good, by the members that were asked,
 //! and no feature works before it.
 
 use std::collections::{BTreeMap, BTreeSet};

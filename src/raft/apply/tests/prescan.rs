@@ -1,4 +1,4 @@
-//! Changes with the known matches of their wide filters: they have the same effect as without these, or must be validated
+//! Changes with the known matches of their wide filters: they have the same effect as without these, or must be prescanned
 //! again.
 
 use quorate_core::model::TraitFilter;

@@ -135,7 +135,7 @@ fn a_rollout_asks_more_of_writes_and_ends_in_force_or_without_a_trace() {
         (start(3, 2, 1, vec![]), refused(Refusal::UnknownVersion)),
         (end(3, 1, false), refused(Refusal::NoRollout)),
         (start(3, 1, 1, vec![on_document(2)]), Outcome::Done),
-        // A write validated only by the active schema must be validated again.
+        // A write that was validated only against the active schema must be validated again.
         (write(1, vec![], vec![(Touch, key(1, 2))]), changed(8)),
         (write(8, vec![], vec![(Touch, key(1, 2))]), Outcome::Done),
         (schema(Some(1), vec![]), changed(8)),

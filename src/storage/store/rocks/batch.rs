@@ -33,7 +33,7 @@ pub struct RocksBatch<'a> {
     generation: Arc<DatabaseInstance>,
     batch: WriteBatch,
     /// Keys and values of the tuples in both orders. They are sorted before they are written: the engine then finds the
-    /// place of each near that of the one before.
+    /// place of each key near the place of the previous key.
     by_resource: Vec<(Vec<u8>, Vec<u8>)>,
     by_subject: Vec<(Vec<u8>, Vec<u8>)>,
     /// Tuples read and written so far. Looked up, never iterated: the map's order cannot leak into the state.
@@ -46,7 +46,7 @@ pub struct RocksBatch<'a> {
     requests: HashMap<(StoreId, IdempotencyKey), Option<RequestRecord>>,
     /// The remembered requests among them, in order.
     request_order: BTreeSet<(Revision, StoreId, IdempotencyKey)>,
-    /// Key-value values read and written so far, by key; `None` if the key has no value.
+    /// Entries of the key-value tables read and written so far, by key; `None` if the key has no value.
     key_values: HashMap<Vec<u8>, Option<Vec<u8>>>,
     /// Whether tuples are indexed by expiration time.
     expirations: bool,
@@ -211,7 +211,7 @@ impl StateBatch for RocksBatch<'_> {
         let known = |store, key| self.tuples.get(&store).is_some_and(|tuples| tuples.contains_key(key));
         let wanted: Vec<_> = keys.filter(|&(store, key)| !known(store, key)).collect();
         let Some((first, _)) = wanted.first() else { return Ok(()) };
-        // Nearly always of one store.
+        // The tuples nearly always belong to one store.
         self.tuples.entry(*first).or_default().reserve(wanted.len());
         let mut seeker = SharedIterator::new(self.generation.db(), ScanOrder::ByResource, StorageTier::Disk);
         seeker.newest_of_all(&wanted, &mut |number, found| {
@@ -363,7 +363,7 @@ impl StateBatch for RocksBatch<'_> {
 
     fn put_write_record(&mut self, store: StoreId, at: Revision, record: &WriteRecord) -> Result<(), StoreError> {
         self.order.note(at);
-        // It has no version that would ever be counted down.
+        // This write has no tuple version whose removal would ever count its record down.
         write_times::keep_record(&self.generation, &mut self.batch, store, at, 1, record)
     }
 

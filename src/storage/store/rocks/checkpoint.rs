@@ -1,4 +1,4 @@
-//! Checkpoints: the whole state as files, to send to another node.
+//! Checkpoints: the whole state as files, to send to another node; and the verification of these files against their list.
 //!
 //! The revision is read from the checkpoint itself, not from the store beside it, which may have moved on meanwhile.
 
@@ -90,8 +90,8 @@ impl<'a> EarlierTables<'a> {
     }
 
     /// The known entry for the file `name` at `path`, if both are the same file on disk. The name alone is no proof:
-    /// after a snapshot is installed, the engine reuses file names. The inode is: the earlier checkpoint still holds
-    /// the file, so no other file can have its inode.
+    /// after a snapshot is installed, the engine reuses file names. The inode is proof: the earlier checkpoint still
+    /// holds the file, so no other file can have its inode.
     fn find(&self, path: &Path, name: &str) -> Option<&'a FileEntry> {
         let entry = *self.tables.get(name)?;
         let old = fs::metadata(self.dir.join(name)).ok()?;

@@ -24,7 +24,8 @@ const MAX_MERGED_FILE_BYTES: usize = 32 << 20;
 /// The minimum number of files worth merging.
 const MIN_MERGED_FILES: usize = 4;
 
-/// Merges small files. The time is proportional to their size: at most a few times [`MAX_MERGED_FILE_BYTES`] bytes for each row.
+/// Merges small files. The time is proportional to their size: at most a few times [`MAX_MERGED_FILE_BYTES`] bytes for
+/// each row.
 pub(super) fn merge_small_files(generation: &DatabaseInstance) -> Result<(), StoreError> {
     let mut of_families = APPENDING_FAMILIES.map(|family| (family, Vec::new()));
     for file in generation.db().live_files().map_err(engine)? {

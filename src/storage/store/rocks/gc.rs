@@ -22,7 +22,7 @@
 //! # Why the writer is not disturbed
 //!
 //! A batch is written above `applied` ≥ `l`, at keys that the collector never touches. A version that the collector
-//! writes again, with [its time](super::write_times), says the same to every reader. It reads the newest version of a
+//! writes again, with [its time](super::write_times), says the same to every reader. The writer reads the newest version of a
 //! tuple through an iterator on one snapshot. A tombstone and all versions behind it are removed in one batch, and both
 //! before and after that batch the tuple does not exist.
 
@@ -214,9 +214,9 @@ struct LastChange {
     time: Option<TimestampMs>,
 }
 
-/// Removes the versions of each tuple that are older than the given one, and that one if it is a tombstone; otherwise
-/// that one gets the time of the change. Returns the number removed. All versions of a tuple are removed in one batch:
-/// without its tombstone, a hidden version would reappear.
+/// Removes the versions of each tuple that are older than the given version. The given version is removed too if it is
+/// a tombstone; otherwise it gets the time of the change. Returns the number removed. All versions of a tuple are
+/// removed in one batch: without its tombstone, a hidden version would reappear.
 fn remove_versions(
     generation: &DatabaseInstance,
     store: StoreId,

@@ -255,7 +255,7 @@ fn open_database(path: &Path, store: &StoreOptions, cache: &Cache) -> Result<Dat
     Database::open_cf_descriptors(&options::database(store)?, path, options::families(store, cache)).map_err(unopened)
 }
 
-/// Converts an error of opening a database: a file that it names and that is not there is damage, too.
+/// Converts an error of opening a database: a file that the database names and that is missing counts as damage, too.
 fn unopened(error: rocksdb::Error) -> StoreError {
     match engine(error) {
         StoreError::Engine(what) if what.contains("No such file") => {

@@ -1,12 +1,12 @@
-//! Ledgers on disk. They share the column family of remembered requests, whose bloom filter suits both: most keys
-//! looked up there are new, and the filter saves the read.
+//! The key-value tables of the stores, on disk. They share the column family of remembered requests, whose bloom filter
+//! suits both: most keys looked up there are new, and the filter saves the read.
 //!
 //! ```text
 //! ff ff ff ff | store | key      the value, encoded by its owner
 //! ```
 //!
 //! No store has the highest number, so no request's key begins with it. Only a cluster at the feature level that
-//! introduces sources has key-value table entries. A column family of their own would keep earlier versions from opening the
+//! introduces sources has such entries. A column family of their own would keep earlier versions from opening the
 //! database, whatever the level.
 
 use quorate_core::model::StoreId;
@@ -45,7 +45,7 @@ pub(super) fn get_all(generation: &DatabaseInstance, places: &[Vec<u8>]) -> Resu
     found.into_iter().map(|value| Ok(value.map_err(engine)?.map(|value| value.to_vec()))).collect()
 }
 
-/// See [`Key-value::kept`](crate::store::KeyValues::kept).
+/// See [`KeyValues::kept`](crate::store::KeyValues::kept).
 pub(super) fn visit(
     generation: &DatabaseInstance,
     store: StoreId,
@@ -78,7 +78,7 @@ pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, place: 
     }
 }
 
-/// Removes all key-value table entries of a deleted store. Writes nothing below the feature level that introduces ledgers.
+/// Removes the key-value table of a deleted store. Writes nothing below the feature level that introduces these tables.
 pub(super) fn remove_data(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,

@@ -97,7 +97,7 @@ pub(super) fn newest(
     Ok(last_change(db, store, key, revision, reach)?.and_then(|(at, qualifiers)| Some((at, qualifiers?))))
 }
 
-/// The same, also if it is a tombstone.
+/// Like [`newest`], but also finds a tombstone.
 pub(super) fn last_change(
     db: &Database,
     store: StoreId,

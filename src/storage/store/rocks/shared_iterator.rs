@@ -1,7 +1,7 @@
 //! Reading many tuples with one iterator: opening one costs about as much as reading with it.
 //!
 //! The iterator is bounded only by a group of keys, so many deletions behind the requested tuples could delay it. It
-//! stops after a few of them, and another one, which is bounded, does the rest of the read.
+//! stops after a few deletions, and a second iterator with tight bounds does the rest of the read.
 
 use quorate_core::model::{Revision, StoreId, TupleKey};
 
@@ -13,11 +13,12 @@ use super::mvcc::{self, LATEST, LiveVersion, RawIterator, ScanEnd, SeekRange, Vi
 /// The maximum number of consecutive deletions that the iterator skips.
 const MAX_SKIPPED_DELETIONS: u64 = 32;
 
-/// Tuples that are looked up together, from which on they may lie side by side.
+/// From this number of tuples in one lookup on, it is worth trying whether they are adjacent in key order.
 const MIN_BATCH: usize = 32;
-/// Searches by which it shows whether they do.
+/// The number of seeks after which it is decided whether the tuples are adjacent.
 const TRIAL_SEEKS: usize = 4;
-/// The tuples that one search must serve. It uses no filter, so it costs several times as much as one that does.
+/// The tuples that one seek across groups must serve. Such a seek uses no bloom filter, so it costs several times as
+/// much as a seek that does.
 const MIN_TUPLES_PER_SEEK: usize = 8;
 
 /// Looks tuples up, one after the other, and walks over groups of them.
@@ -80,8 +81,8 @@ impl<'a> SharedIterator<'a> {
         Ok(())
     }
 
-    /// Looks up tuples as long as most of them lie side by side between two stored ones, as those of an import do: one
-    /// search serves all of these, whatever their groups. Returns how many it has looked up.
+    /// Looks up tuples as long as most of them lie side by side between two stored tuples, as those of an import do:
+    /// one seek serves all tuples in such a gap, whatever their groups. Returns how many tuples were looked up.
     fn lookup_adjacent(
         &self,
         places: &[(Vec<u8>, usize)],
@@ -133,7 +134,7 @@ impl<'a> SharedIterator<'a> {
                 (..) => Ok(None),
             },
             None if iterator.status().is_ok() => Ok(None),
-            // The iterator stopped. A bounded one gets further, or reports the same error.
+            // The shared iterator gave up. A bounded iterator gets further, or reports the same error.
             None => mvcc::newest(self.db, store, key, revision, self.reach),
         }
     }

@@ -176,7 +176,7 @@ impl StateStore for RocksStore {
 
     fn view(&self, store: StoreId, revision: Revision) -> Result<Arc<dyn ReadView>, StoreError> {
         let generation = self.generation();
-        // Pins first and checks then, because of the collector: see `gc`.
+        // Pins the revision first and only then checks that it is readable, because of the collector: see `gc`.
         let view = RocksView::new(Arc::clone(&generation), store, revision);
         generation.retained().check(revision)?;
         Ok(Arc::new(view))

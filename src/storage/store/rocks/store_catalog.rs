@@ -6,7 +6,7 @@
 //!                  format = 2 | the same up to the index | length of the name u8 | name | label     if it has a label
 //! 41 | id          store
 //! 42 | name        store
-//! 43 | store       of one that is deleted and has data left: the index of the deletion
+//! 43 | store       of a store that is deleted and has data left: the index of the deletion
 //! ```
 //!
 //! Only a cluster at the feature level that introduces stores has such keys. The default store has none.

@@ -1,18 +1,19 @@
 //! When tuples were written, by whom and why, for as long as they exist.
 //!
-//! What is known of a write stands in the changelog, and the collector of history moves it elsewhere in the batch that
-//! removes it there. So it is the same before and after, and also on a node whose collector is slower.
+//! What is known of a write is in the changelog, and the collector of history moves it elsewhere in the same batch that
+//! removes the changelog record. So readers get the same answer before and after, and also on a node whose collector is
+//! slower.
 //!
-//! - The [record](WriteRecord) of a write moves to the key-value table, with the number of its versions that remain. The collector
-//!   counts them down in the batches that remove them, and removes the record with the last.
+//! - The [record](WriteRecord) of a write moves to the key-value table, with the number of its versions that remain. The
+//!   collector counts them down in the batches that remove them, and removes the record with the last version.
 //! - A write from before the feature level of records may have a bare time, which moves to its versions.
 //! - A version may have a time of its own from the start, such as the one that it had in another system.
 //!
-//! What had expired from history when [`keep`] began this is unknown, even where a record still exists: other nodes may
-//! have removed theirs.
+//! The times of writes that had expired from history when [`keep`] was called are unknown, even where a record still
+//! exists: other nodes may have removed theirs.
 //!
 //! ```text
-//! among the single records         the last revision whose time is unknown u64
+//! among the single records                  the last revision whose time is unknown u64
 //! in the key-value table, under 00          milliseconds u64: the time of the last change that was removed from the changelog
 //! in the key-value table, under 01 | index  the number of versions, and the record of the write
 //! ```
@@ -68,7 +69,7 @@ pub(super) fn of_version(
     let record = generation.db().get_cf(generation.handle(Family::Changelog), keys::change_key(store, at));
     match record.map_err(engine)? {
         Some(record) => Ok(codec::decode_change(&record)?.written_at()),
-        // The collector has moved it in between.
+        // The collector has moved the time from the changelog to the version in between.
         None => own(),
     }
 }
@@ -108,8 +109,8 @@ pub(super) fn keep_record(
     Ok(())
 }
 
-/// Counts down the versions that `batch` removes, which are given by their writes. Once for a batch. A write whose
-/// record has not moved yet is left alone: [`CollectedWrites`] counts only what remains of it.
+/// Counts down the versions that `batch` removes, which are given by their writes. Call it once for each batch. A write
+/// whose record has not moved yet is left alone: [`CollectedWrites`] counts only its remaining versions.
 pub(super) fn release(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,
@@ -132,7 +133,7 @@ pub(super) fn release(
 #[derive(Default)]
 pub(super) struct CollectedWrites {
     records: BTreeMap<Revision, WriteRecord>,
-    /// The tuples that exist after these writes, each with the last that wrote it.
+    /// The tuples that exist after these writes, each with the revision of the last write to it.
     remaining: HashMap<TupleKey, Revision>,
 }
 
@@ -153,7 +154,7 @@ impl CollectedWrites {
         }
     }
 
-    /// Moves the records of those that still have versions to the key-value table.
+    /// Moves the records of the writes that still have versions to the key-value table.
     pub(super) fn keep(
         self,
         generation: &DatabaseInstance,
@@ -189,7 +190,7 @@ pub(super) fn taken_over(
     }
 }
 
-/// Records that the changelog of `store` loses its records up to one of `last`.
+/// Records that the changelog of `store` loses its records up to a change of the time `last`.
 pub(super) fn note_removed(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,
