@@ -69,7 +69,7 @@ impl ArgumentValue {
         if let Value::Bool(flag) = self.0 { Some(flag) } else { None }
     }
 
-    /// The id of the equal value of a type; `None` if no attribute can have one.
+    /// The id that spells this value in an attribute of type `of`; `None` if no attribute of that type can have the value.
     #[must_use]
     pub fn spelling(&self, of: ValueType) -> Option<String> {
         of.spelling(&self.0)

@@ -138,7 +138,8 @@ impl ValueType {
         self.text(&self.read(id)?).map(Cow::into_owned)
     }
 
-    /// The value that `id` spells. Checks read every attribute with this, so the frequent types do not write it again.
+    /// The value that `id` spells. An id must be the value's only spelling, which is tested by spelling the value again. Checks
+    /// read every attribute with this function, so the frequent types take a shortcut.
     pub(super) fn read(self, id: &str) -> Option<Value> {
         let is_short = |digits: &str| id == "0" || digits.starts_with(|first| matches!(first, '1'..='9'));
         match self {

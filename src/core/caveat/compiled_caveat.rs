@@ -100,14 +100,14 @@ impl Caveat {
         &self.expression
     }
 
-    /// The first parameter, by name, that the expression does not mention. A schema with one cannot be written.
+    /// The first parameter, by name, that the expression does not mention. A schema with an unused parameter cannot be written.
     #[must_use]
     pub fn unused_parameter(&self) -> Option<&str> {
         self.unused.as_deref()
     }
 
-    /// The error of the first invalid constant pattern of `matches()`, which fails whenever it is reached. A schema
-    /// with one cannot be written.
+    /// The error of the first invalid constant pattern of `matches()`, which fails whenever it is reached. A schema with such a
+    /// pattern cannot be written.
     #[must_use]
     pub fn bad_pattern(&self) -> Option<&CompileError> {
         self.bad_pattern.as_ref()

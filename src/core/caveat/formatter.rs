@@ -256,7 +256,7 @@ fn escaped(text: &str) -> String {
             '\0'..='\u{7f}' => {
                 let _ = write!(out, "\\x{:02x}", u32::from(c));
             }
-            // Characters that Rust would escape are invisible.
+            // Rust's debug format escapes invisible characters; all others are written as they are.
             _ if c.escape_debug().len() == 1 => out.push(c),
             _ if u32::from(c) <= 0xffff => {
                 let _ = write!(out, "\\u{:04x}", u32::from(c));

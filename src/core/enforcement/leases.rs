@@ -13,20 +13,20 @@ use super::{DRIFT_PERCENT, SafetyRule};
 pub struct PointRegistration {
     /// Which point.
     pub instance: u64,
-    /// The entry that registered it. It answers from no state before that.
+    /// The entry that registered the point. The point answers from no state before that entry.
     pub at: u64,
     /// How long its leases last.
     pub lease: Duration,
 }
 
-/// The status of a point for a write that waits until the point decides by it.
+/// The status of a point for a write that waits until the point decides by the write's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PointReadiness {
-    /// It no longer answers from a state without the write.
+    /// The point no longer answers from a state without the write.
     Decides,
-    /// It may still allow something without the write, for at most this long unless it renews its lease.
+    /// The point may still allow something without the write, for at most this long unless it renews its lease.
     MayAllow(Duration),
-    /// It was silent for longer than a lease lasts: it can allow nothing, and is to be fenced in the log.
+    /// The point was silent for longer than a lease lasts: it can allow nothing, and is to be fenced in the log.
     Silent,
 }
 
@@ -77,12 +77,12 @@ impl LeaseTable {
         self.term
     }
 
-    /// Decides whether to grant a renewal that arrived at `arrived`. It is for one registration, by the entry `at`: a
-    /// point that was registered again may have an older renewal under way, and answer from an older state until it
-    /// knows.
+    /// Decides whether to grant a renewal that arrived at `arrived`. A renewal is for one registration, made by the entry `at`:
+    /// a point that was registered again may have an older renewal under way, and answer from an older state until it learns of
+    /// the new registration.
     ///
-    /// `asked` is when a majority was asked whether this node leads, if it confirmed that; the state that this table
-    /// follows must have been read after that.
+    /// `asked` is when a majority was asked whether this node leads, and `None` unless the majority confirmed it. The state
+    /// that this table follows must have been read after `asked`.
     pub fn grant(&mut self, instance: u64, at: u64, arrived: Duration, asked: Option<Duration>) -> bool {
         if SafetyRule::GrantByMajority.holds() && asked.is_none_or(|asked| asked < arrived) {
             return false;
@@ -122,7 +122,7 @@ impl LeaseTable {
         }
     }
 
-    /// Undoes [`LeaseTable::give_up`], once it is certain that the entry entered no log.
+    /// Undoes [`LeaseTable::give_up`], once it is certain that the fencing entry entered no log.
     pub fn keep(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
             known.given_up = false;

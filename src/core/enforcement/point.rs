@@ -25,7 +25,8 @@ pub struct EnforcementPoint {
     lease_end: AtomicU64,
     /// No answer may be from a state before this index.
     from: AtomicU64,
-    /// The index of `view`. A check compares it after taking a view, in case that was just replaced.
+    /// The index of `view`. After taking a view, a check compares the view's index with this one, in case the view was just
+    /// replaced.
     newest: AtomicU64,
     view: ArcSwap<StateReaders>,
     rest: Mutex<RenewalState>,
@@ -50,7 +51,7 @@ struct RenewalState {
     older: Vec<Arc<StateReaders>>,
 }
 
-/// A running check. As long as it lives, the point confirms no index above that of the ticket.
+/// A running check. As long as the guard lives, the point confirms no index above the guard's.
 #[derive(Debug)]
 pub struct CheckGuard {
     view: Arc<StateReaders>,
@@ -125,7 +126,8 @@ impl EnforcementPoint {
         self.granted_for(number, lease, now)
     }
 
-    /// The same for a lease of this length, which a relay shortens to end with its own.
+    /// Like [`EnforcementPoint::granted`], for a lease of length `lease`: a relay shortens the leases that it grants to end
+    /// with its own.
     pub fn granted_for(&self, number: u64, lease: Duration, now: Duration) -> Option<Duration> {
         let mut rest = self.rest();
         let (_, sent) = rest.renewals.iter().find(|(sent, _)| *sent == number).copied()?;
@@ -166,7 +168,7 @@ impl EnforcementPoint {
         rest.older.iter().map(|view| view.index).min().unwrap_or(newest)
     }
 
-    /// Begins a check; `None` if it could not answer, because there is no lease or no state that it may read.
+    /// Begins a check; `None` if the check could not answer, because there is no lease or no state that it may read.
     #[must_use]
     pub fn begin(&self, now: Duration) -> Option<CheckGuard> {
         if !self.has_lease(now) {
@@ -176,15 +178,16 @@ impl EnforcementPoint {
             let view = self.view.load_full();
             view.running.fetch_add(1, SeqCst);
             let ticket = CheckGuard { view };
-            // If the view was replaced meanwhile, [`EnforcementPoint::advance`] may have missed this check: it begins again.
+            // If the view was replaced meanwhile, [`EnforcementPoint::advance`] may have missed this check, so the check begins
+            // again.
             if ticket.index() == self.newest.load(SeqCst) {
                 return Some(ticket).filter(|ticket| ticket.index() >= self.from.load(SeqCst));
             }
         }
     }
 
-    /// Whether the check may answer now. If not, the point is *unavailable*, whatever the check has found. The ticket
-    /// must be kept until the answer is sent.
+    /// Whether the check may answer now. If not, the point is *unavailable*, whatever the check has found. The guard must be
+    /// kept until the answer is sent.
     #[must_use]
     pub fn may_answer(&self, ticket: &CheckGuard, now: Duration) -> bool {
         !SafetyRule::LookAgain.holds() || (self.has_lease(now) && ticket.index() >= self.from.load(SeqCst))

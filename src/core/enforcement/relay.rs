@@ -10,7 +10,7 @@ use super::{LeaseTable, PointReadiness, PointRegistration, SafetyRule};
 
 /// What one process of a point knows of its downstream points.
 ///
-/// Each `now` is by the clock of the [`Point`](super::EnforcementPoint).
+/// Each `now` is by the clock of the [`EnforcementPoint`](super::EnforcementPoint).
 #[derive(Debug, Default)]
 pub struct Relay {
     /// The entry that registered this point itself: no downstream point answers from a state before that.
@@ -48,7 +48,7 @@ impl Relay {
     /// nothing is granted. `own` is what is left of the lease here.
     pub fn grant(&mut self, instance: u64, at: u64, own: Duration, now: Duration) -> Option<Duration> {
         let lease = self.below.get(&instance)?.lease;
-        // A point with a lease needs no majority to confirm that it leads.
+        // A relay's own lease proves that it leads its downstream points, so no majority is asked.
         let is_granted = !own.is_zero() && self.leases.grant(instance, at, now, Some(now));
         let lasts = if SafetyRule::LeaseWithinLease.holds() { own.min(lease) } else { lease };
         is_granted.then_some(lasts)

@@ -26,8 +26,8 @@ pub enum SafetyRule {
     GiveUpInSameTerm,
     /// A node confirms later entries for a point only if the point has confirmed the last one that concerns it.
     SpeakForWhoKnows,
-    /// A point asks a node about what it does not hold, with full consistency: no write waits until the point has heard
-    /// of changes to that.
+    /// A point asks a node, with full consistency, about relations that the point does not hold: no write waits until the point
+    /// has heard of changes to those relations.
     AskAfresh,
     /// A relay confirms an index only when each of its downstream points did, or can allow nothing.
     ConfirmForOthers,

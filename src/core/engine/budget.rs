@@ -74,7 +74,7 @@ impl Meter {
         if self.reads >= self.budget.max_steps {
             return Err(CheckError::StepsExceeded { max_steps: self.budget.max_steps });
         }
-        // The first read asks too: one request may consist of many small checks.
+        // The cancel token is also checked at the first read, since one request may consist of many small checks.
         if self.reads.is_multiple_of(READS_PER_CANCEL_CHECK) && !self.budget.cancel_token.waits() {
             return Err(CheckError::GivenUp);
         }
@@ -82,8 +82,8 @@ impl Meter {
         Ok(())
     }
 
-    /// Does work on a caveat, which subtracts its cost from the steps that it gets. If no steps are left, the result
-    /// may be wrong for lack of them and is discarded.
+    /// Runs `work` on a caveat; `work` subtracts its cost from the steps that it is given. If no steps are left afterwards, the
+    /// result may be wrong for lack of steps and is discarded.
     pub(super) fn spend_on_caveat<T>(&mut self, work: impl FnOnce(&mut u64) -> T) -> Result<T, CheckError> {
         let result = work(&mut self.caveat_steps_left);
         if self.caveat_steps_left == 0 {

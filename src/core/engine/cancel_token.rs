@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// Someone who waits for an answer. Clones stand for the same one. The default waits for ever.
+/// Tells whether the caller still waits for an answer. Clones stand for the same caller. The default waits for ever.
 #[derive(Debug, Clone, Default)]
 pub struct CancelToken(Option<CancelState>);
 
@@ -30,7 +30,7 @@ impl CancelToken {
         }
     }
 
-    /// Whether it still waits.
+    /// Whether the caller still waits: it has not left, and its deadline has not passed.
     #[must_use]
     pub fn waits(&self) -> bool {
         self.0.as_ref().is_none_or(|wait| !wait.gone.load(Ordering::Relaxed) && Instant::now() < wait.until)

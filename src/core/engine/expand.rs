@@ -265,7 +265,7 @@ impl<'a> Expansion<'a> {
         let now = self.now;
         let takes_away = self.takes_away && !plan.ignores_strangers();
         let is_exact = plan.is_beside() || plan.ignores_strangers();
-        // Under a schema version that is not active, a relationship that it does not accept grants nothing, but still
+        // Under a schema version that is not active, a relationship that the version does not accept grants nothing, but still
         // excludes.
         let counts = |kind: &AllowedSubject, row: SubjectRow<'_>| {
             if is_exact {

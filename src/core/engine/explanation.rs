@@ -13,7 +13,7 @@ pub enum Verdict {
     True,
     /// No.
     False,
-    /// It depends on caveats that cannot be evaluated: parameters are missing, or they failed.
+    /// The verdict depends on caveats that cannot be evaluated: parameters are missing, or they failed.
     Open,
 }
 
@@ -45,7 +45,7 @@ pub struct Explanation {
     pub root: Proof,
     /// Whether parts were left out for their number or depth.
     pub truncated: bool,
-    /// Since when the subject is suspended, if it is. That is then the only reason.
+    /// Since when the subject is suspended, if it is. The suspension is then the only reason.
     pub suspended: Option<SuspensionStart>,
 }
 
@@ -99,7 +99,7 @@ pub struct CallProof {
     pub values: Vec<String>,
     /// The result; `None` if an attribute has no usable value.
     pub result: Option<CaveatResult>,
-    /// How it counts. Without a result, it is true for excluding and false for granting.
+    /// How the call counts. Without a result, the call is true for excluding and false for granting.
     pub verdict: Verdict,
 }
 

@@ -142,7 +142,8 @@ fn subtract(left: Subjects, right: &Subjects) -> Subjects {
     left.into_iter().filter_map(rest).collect()
 }
 
-/// For each permission that stands for a part of another one: the name under which the tuples of that one are written.
+/// For each permission that stands for a part of another permission: the name under which the other permission's tuples are
+/// written.
 type Origins = BTreeMap<(TypeName, RelationName), RelationName>;
 
 /// Gives the right side of every exclusion a permission of its own, so that negation applies to names only.
@@ -151,7 +152,7 @@ fn with_named_right_sides(schema: &Schema) -> (Schema, Origins) {
     let mut origins = Origins::new();
     for (name, definition) in &schema.definitions {
         let mut members = definition.members.clone();
-        // Only calls read them.
+        // Attributes are read only by calls, so they get no sets of subjects.
         members.retain(|_, member| member.attribute().is_none());
         let mut fresh = BTreeMap::new();
         for (member_name, member) in &mut members {
@@ -395,7 +396,7 @@ impl World<'_> {
         }
     }
 
-    /// The subjects of the tuples under a member, as far as it admits them. If acceptance matters, a tuple that is not
+    /// The subjects of the tuples under a member, as far as the member admits them. If acceptance matters, a tuple that is not
     /// accepted exists but does not hold, unless it excludes.
     fn admitted(&self, ((object, name), takes): &Role) -> impl Iterator<Item = (&SubjectRef, &TupleVerdict)> {
         let written = self.schema.member(object.object_type.as_str(), name.as_str()).and_then(Member::written);

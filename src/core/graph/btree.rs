@@ -378,7 +378,7 @@ impl Leaf {
         self.marks = marks(self.entries.iter().step_by(STRIDE).map(|entry| entry.of));
     }
 
-    /// The position of the first entry of a number, or of a greater one.
+    /// The position of the first entry whose number is `of` or greater.
     pub(super) fn begin(&self, of: Id) -> usize {
         let from = below(&self.marks, of).saturating_sub(1) * STRIDE;
         let more = self.entries[from..].iter().take(STRIDE).take_while(|entry| entry.of < of);
@@ -411,7 +411,7 @@ impl Inner {
         if self.marks.get(before) != Some(&wanted.of) {
             return before;
         }
-        // One number can span many leaves, and comparing texts is dear.
+        // The entries of one number can span many leaves, and comparing texts is expensive, so the search is binary.
         before + self.children[before..].partition_point(|child| sorter.compare(&child.first, wanted).is_le())
     }
 
@@ -499,7 +499,7 @@ impl EntryOrder<'_> {
             if a.kind == b.kind {
                 return self.texts(a.with, b.with);
             }
-            // Both are of one resource's relation, since all entries in a subject's group have one kind.
+            // Both entries are of one resource's relation, since all entries in a subject's group have one kind.
             let of_a = self.kinds.get(a.kind);
             let of_b = self.kinds.get(b.kind);
             of_a.subject_type

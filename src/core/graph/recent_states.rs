@@ -42,7 +42,7 @@ pub struct Graph {
 /// A state, valid from its last change until the next one.
 #[derive(Clone)]
 struct RecentState {
-    /// Its first change that the state before it lacks.
+    /// The revision of the first change that this state has and the previous state lacks.
     changed_at: Revision,
     /// Its last change.
     from: Revision,

@@ -110,7 +110,7 @@ impl State {
     /// [`State::pack`] puts them into their places.
     pub(super) fn load(&mut self, tuple: &Tuple, written_at: Revision) -> Result<(), GraphFull> {
         let Tuple { key, qualifiers } = tuple;
-        // Most have the kind and the resource of the one before.
+        // Most relationships have the same kind and resource as the previous one.
         let kind = match self.loaded.entries.last() {
             Some(last) if self.kinds.is_called(last.kind, names_of(Probe::of(key))) => last.kind,
             Some(_) | None => self.kind(key)?,

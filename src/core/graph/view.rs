@@ -270,7 +270,7 @@ impl TupleReader for GraphView {
     }
 
     fn probe(&self, probe: Probe<'_>, aim: &mut ProbeHint) -> Result<Option<Qualifiers>, StoreError> {
-        // What is not held never gets an aim.
+        // A hint is only ever set for a relation that is held, so only a look-up without a hint has to test that.
         if *aim == ProbeHint::Unknown {
             self.held(probe.resource_type, probe.relation)?;
         }

@@ -41,7 +41,7 @@ impl fmt::Display for Floor {
 /// The floors of one store. They are replaced as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Floors {
-    /// The entry that set them; zero as long as none did. Each change makes it larger.
+    /// The entry that last set the floors; zero as long as none did. Each change makes the version larger.
     pub version: Revision,
     /// The floor of each type that has one.
     pub by_type: BTreeMap<TypeName, Floor>,

@@ -63,7 +63,7 @@ pub struct TypeEnforcementMode {
 /// The modes of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EnforcementModes {
-    /// The entry that changed them last; zero where none did.
+    /// The entry that changed the modes last; zero where none did.
     pub since: Revision,
     /// The modes by resource type. Types that are not listed are enforced.
     pub by_type: BTreeMap<TypeName, TypeEnforcementMode>,
@@ -80,7 +80,8 @@ impl EnforcementModes {
         }
     }
 
-    /// The mode for an unknown subject, which may be one of the last to change.
+    /// The mode for an unknown subject. During a rollout it is the earlier mode, since the subject may be among the last to
+    /// change.
     #[must_use]
     pub fn of_unknown(&self, resource_type: &TypeName) -> EnforcementMode {
         match self.by_type.get(resource_type) {

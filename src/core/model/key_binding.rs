@@ -65,7 +65,7 @@ impl KeyBinding {
         }
     }
 
-    /// Refuses the resource type of a filter if it is another one, or if there is none, which means all types.
+    /// Refuses a filter whose resource type is outside the binding, or that names no type, which means all types.
     pub fn require_named(&self, resource_type: Option<&TypeName>) -> Result<(), Error> {
         match resource_type {
             Some(resource_type) => self.require(resource_type),

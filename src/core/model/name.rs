@@ -216,7 +216,7 @@ macro_rules! in_languages {
             pub fn of(language: Language, text: &str) -> Result<Self, NameError> {
                 match language {
                     Language::Spicedb => Self::new(text),
-                    // The models check the other rules for types and relations.
+                    // OpenFGA's other rules for the names of types and relations are checked when a model is validated.
                     Language::Openfga => {
                         let name = Self::kept(text).ok().filter(|_| is_word(text));
                         name.ok_or_else(|| NameError::new($kind, text, $rule))
@@ -224,8 +224,8 @@ macro_rules! in_languages {
                 }
             }
 
-            /// Parses a name for a store whose language only its nodes know: they validate the name later. If no language
-            /// has such names, the error is that of OpenFGA's rules, which hold in every store.
+            /// Parses a name for a store whose language the caller does not know; the store's nodes validate the name later. If
+            /// no language allows the name, the error is that of OpenFGA's rules, which hold in every store.
             pub fn of_any(text: &str) -> Result<Self, NameError> {
                 Self::new(text).or_else(|_| Self::of(Language::Openfga, text))
             }
@@ -405,7 +405,7 @@ const CACHE_SLOTS: usize = 32;
 /// write to the same reference counter.
 const MAX_REUSES: u32 = 1_000;
 
-/// The last text with some sum, and how often it may still be given out.
+/// The last text that mapped to this slot, and how often the text may still be given out.
 type CacheSlot = Option<(EcoString, u32)>;
 
 thread_local! {
@@ -434,7 +434,7 @@ pub(super) fn shared(text: &str) -> EcoString {
             }
         }
     };
-    // A thread that ends has none any more.
+    // A thread that is ending has already dropped its cache.
     RECENT.try_with(find).unwrap_or_else(|_| EcoString::from(text))
 }
 

@@ -156,9 +156,9 @@ impl Rollout {
     }
 }
 
-/// The position of an object among [`RolloutShare::WHOLE`] parts of equal size. It also depends on `divided`, the name of what
-/// is divided, so that it is not always the same objects that come first. Enforcement points compute the same, so these
-/// bytes never change.
+/// The position of an object among [`RolloutShare::WHOLE`] parts of equal size. The position also depends on `divided`, the
+/// name of what is divided, so that not always the same objects come first. Enforcement points compute the same hash, so its
+/// input must never change.
 pub(super) fn place(divided: &str, object: &ObjectRef) -> u16 {
     let mut hash = blake3::Hasher::new();
     for part in [divided, object.object_type.as_str(), object.object_id.as_str()] {

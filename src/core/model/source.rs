@@ -110,7 +110,7 @@ pub struct SourceFindings {
 impl SourceFindings {
     const FIELD: &str = "findings";
 
-    /// The findings in a position; none if it has none.
+    /// The findings stored in a read position; empty if the position has none.
     #[must_use]
     pub fn of(position: &[u8]) -> Self {
         #[derive(Deserialize)]
@@ -121,8 +121,8 @@ impl SourceFindings {
         serde_json::from_slice(position).map_or_else(|_| Self::default(), |Position { findings }| findings)
     }
 
-    /// Puts them into a position, instead of earlier ones. Leaves any that is not a JSON object, or would become too long,
-    /// as it is.
+    /// Stores the findings in a read position, replacing earlier findings. Returns the position unchanged if it is not a JSON
+    /// object or would become too long.
     #[must_use]
     pub fn within(self, position: Vec<u8>) -> Vec<u8> {
         let Ok(mut fields) = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&position) else {

@@ -35,8 +35,8 @@ impl fmt::Display for SuspensionStart {
 pub enum SuspensionStatus {
     /// The subject is suspended in that state: the answer is a denial.
     InState(SuspensionStart),
-    /// It is suspended now, but was not in that state: there is no answer. An allow would let it in, and a denial would
-    /// differ from what others answered at the same index.
+    /// The subject is suspended now, but was not in the state that is read: there is no answer. An allow would let a suspended
+    /// subject in, and a denial would differ from what others answered at the same index.
     AfterState(SuspensionStart),
 }
 
@@ -83,7 +83,7 @@ impl SuspendedSubjects {
     }
 }
 
-/// A hash map by subject whose copies share what they have in common, so that a change of one does not copy it.
+/// A hash map by subject whose copies share what they have in common, so that changing one copy does not copy the whole map.
 pub type SubjectMap<V> = rpds::HashTrieMapSync<ObjectRef, V>;
 
 impl SuspensionLookup for SubjectMap<SuspensionStart> {
@@ -137,7 +137,7 @@ impl SuspensionUpdate {
         pages
     }
 
-    /// Puts its subjects into `copy`, or takes them out.
+    /// Adds the update's subjects to `copy`, or removes them from it.
     pub fn apply_to(&self, copy: &mut SubjectMap<SuspensionStart>) {
         for (subject, start) in &self.subjects {
             match start {

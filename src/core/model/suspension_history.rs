@@ -34,7 +34,7 @@ impl SuspensionScope {
 /// Who suspends, why, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuspensionTerms {
-    /// The system on whose behalf it is made; `None` for an operator. It only ends for the same origin.
+    /// The system on whose behalf the suspension is made; `None` for an operator. Only the same origin can end the suspension.
     pub origin: Option<SourceName>,
     /// The name of the API key that made it.
     pub key: String,
@@ -53,7 +53,7 @@ pub struct Suspension {
     pub scope: SuspensionScope,
     /// Its terms.
     pub terms: Arc<SuspensionTerms>,
-    /// When it began; if it replaces one with other terms, when that began.
+    /// When the suspension began; if it replaces a suspension with other terms, when the replaced one began.
     pub start: SuspensionStart,
     /// The entry that set these terms.
     pub from: Revision,
@@ -73,7 +73,7 @@ type BySubject = SubjectMap<Vec<Arc<Suspension>>>;
 #[derive(Debug, Clone, Default)]
 struct ScopeSuspensions {
     by_subject: BySubject,
-    /// The entries that began or ended one, each with its subject. `None` is only the bound of searches.
+    /// The entries that began or ended a suspension, each with its subject. `None` is only the bound of searches.
     journal: RedBlackTreeSetSync<(Revision, Option<ObjectRef>)>,
     in_force: usize,
 }
@@ -82,9 +82,9 @@ struct ScopeSuspensions {
 #[derive(Debug, Clone, Default)]
 pub struct SuspensionHistory {
     by_scope: RedBlackTreeMapSync<SuspensionScope, ScopeSuspensions>,
-    /// Those in force that end by themselves, by that time.
+    /// The suspensions in force that end by themselves, ordered by the time of their end.
     timed: RedBlackTreeMapSync<(TimestampMs, Revision, ObjectRef), Arc<Suspension>>,
-    /// Those that have ended, by the entry that ended them.
+    /// The suspensions that have ended, ordered by the entry that ended them.
     ended: RedBlackTreeMapSync<(Revision, Revision, ObjectRef), Arc<Suspension>>,
     in_force: usize,
     /// It is unknown who was suspended in the states before this one.
@@ -92,7 +92,7 @@ pub struct SuspensionHistory {
 }
 
 impl SuspensionHistory {
-    /// Adds a suspension that it does not have.
+    /// Adds a suspension that the history does not have yet.
     pub fn insert(&mut self, suspension: Suspension) {
         let suspension = Arc::new(suspension);
         let Suspension { subject, scope, terms, from, to, .. } = &*suspension;
@@ -113,7 +113,7 @@ impl SuspensionHistory {
         self.by_scope.insert_mut(*scope, of_scope);
     }
 
-    /// Removes a suspension that it has, as if there had never been one.
+    /// Removes a suspension from the history, as if it had never existed. The history must have it.
     pub fn remove(&mut self, suspension: &Suspension) {
         let Suspension { subject, scope, terms, from, to, .. } = suspension;
         let mut of_scope = self.by_scope.get(scope).cloned().unwrap_or_default();
@@ -156,13 +156,13 @@ impl SuspensionHistory {
         self.ended.size()
     }
 
-    /// The one that ended first.
+    /// The suspension that ended first.
     #[must_use]
     pub fn first_ended(&self) -> Option<Arc<Suspension>> {
         self.ended.first().map(|(_, suspension)| Arc::clone(suspension))
     }
 
-    /// Those in force that end by themselves, in that order.
+    /// The suspensions in force that end by themselves, the earliest end first.
     pub fn timed(&self) -> impl Iterator<Item = &Arc<Suspension>> {
         self.timed.values()
     }

@@ -1,4 +1,4 @@
-//! Tuples: `resource#relation@subject`, with their qualifiers.
+//! Tuples: `resource#relation@subject`, with their qualifiers, and the timestamps at which they expire.
 
 use std::fmt;
 

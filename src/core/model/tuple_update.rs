@@ -22,13 +22,13 @@ pub enum UpdateKind {
 }
 
 impl UpdateKind {
-    /// Whether it removes the other tuples of its resource and relation.
+    /// Whether the update removes the other tuples of its resource and relation.
     #[must_use]
     pub fn replaces(self) -> bool {
         self.unmarked() != self
     }
 
-    /// What it does to its own tuple.
+    /// What the update does to its own tuple, apart from removing others.
     #[must_use]
     pub fn unmarked(self) -> Self {
         match self {

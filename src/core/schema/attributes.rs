@@ -1,4 +1,4 @@
-//! Attributes: relations whose subjects are values, and the calls with which permissions read them.
+//! Attributes: relations whose subjects are values. Finds the attributes of a schema, and checks the calls that read them.
 //!
 //! In a valid schema, a call names a caveat of the schema and has one argument for each of its parameters. Each
 //! attribute that it reads exists and has the type of its parameter; `subject.x` has it on every type that has `x`.

@@ -44,7 +44,7 @@ pub fn computable(
     while let Some(subject) = open.pop() {
         // Every kind of subject of a type reaches a relation that allows the wildcard of this type, as in SpiceDB.
         let everybody = edges.from_type.get(subject.0).into_iter().flatten();
-        // An attribute leads to the permissions that read it as `subject.name`, and so does an object that has it.
+        // An attribute leads to the permissions that read it as `subject.name`, and so does an object that has the attribute.
         let own = schema.definitions.get(subject.0).filter(|_| !edges.from_attribute.is_empty());
         let own = own.into_iter().flat_map(|definition| &definition.members).filter(|(name, member)| {
             member.attribute().is_some() && subject.1.is_none_or(|asked| asked == name.as_str())
@@ -61,8 +61,8 @@ pub fn computable(
     Ok(wanted.filter_map(|place| member_ref(schema, place)).collect())
 }
 
-/// The types of the subjects that a member is meant for: those that relations and attributes lead from. If there are
-/// none, as where a `bool` alone grants it, all types. Never the types of values.
+/// The types of the subjects that a member is meant for: those that relations and attributes lead from. If there are none, as
+/// where a `bool` alone grants the member, all types. Never the types of values.
 #[must_use]
 pub fn subject_types<'a>(schema: &'a Schema, definition: &TypeName, member: &RelationName) -> Vec<&'a TypeName> {
     let all = || schema.definitions.keys().filter(|name| !schema.is_value_type(name.as_str()));

@@ -290,8 +290,8 @@ fn is_permission(member: &Member) -> bool {
     }
 }
 
-/// The subject types that `one` allows and `other` does not, in the order of the text. A set of values counts as another
-/// type than one of them.
+/// The subject types that `one` allows and `other` does not, in the order of the text. A set of values and a single value count
+/// as different types.
 fn only_in<'a>(one: &'a Relation, other: &Relation) -> Vec<&'a TypeRestriction> {
     let known: BTreeSet<&TypeRestriction> = other.allowed.iter().collect();
     one.allowed.iter().filter(|allowed| one.attribute != other.attribute || !known.contains(allowed)).collect()

@@ -235,7 +235,7 @@ fn missing_caveats<'a>(tuple: &Tuple, relation: &'a Relation) -> Vec<&'a str> {
     let (Some(kind), None) = (AllowedSubject::of(&tuple.key.subject), &tuple.qualifiers.caveat) else {
         return Vec::new();
     };
-    // SpiceDB does not list them for wildcards.
+    // SpiceDB does not list the missing caveats for wildcards.
     if tuple.key.subject.is_wildcard() {
         return Vec::new();
     }

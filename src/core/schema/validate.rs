@@ -195,7 +195,7 @@ fn check_relation(
         }
         if let Some(caveat) = allowed.caveat.as_ref().filter(|caveat| !schema.caveats.contains_key(*caveat)) {
             let message = match caveat.as_str() {
-                // Without that line, the word is read as the name of a caveat.
+                // Without `use expiration`, the word `expiration` is read as the name of a caveat.
                 "expiration" => "`with expiration` needs the line `use expiration` at the top of the schema".to_owned(),
                 _ => format!("caveat `{caveat}` not found: relation `{name}` allows `{allowed}`"),
             };

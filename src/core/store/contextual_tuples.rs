@@ -108,7 +108,7 @@ impl<'a> OverlayReader<'a> {
             if ended { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         if !ended {
-            // Nothing follows, whether the visitor breaks or not.
+            // These are the last rows, so it does not matter whether the visitor breaks.
             let _ = own.try_for_each(|(subject, qualifiers)| visit(SubjectRow::of(subject, qualifiers)));
         }
         Ok(())
@@ -175,7 +175,7 @@ impl TupleReader for OverlayReader<'_> {
                     return ControlFlow::Break(());
                 }
             }
-            // A stored row is hidden by the client's version, even if that does not match.
+            // A stored row is hidden by the client's version, even if the client's version does not match the filter.
             if !self.added.contains_key(&found.tuple.key) {
                 ended = visit(found).is_break();
             }

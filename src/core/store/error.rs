@@ -16,7 +16,7 @@ pub enum StoreError {
         /// What is wrong with it.
         what: String,
     },
-    /// The data is not in memory, and the disk was not to be read: see [`Reach::Memory`](super::StorageTier::Memory).
+    /// The data is not in memory, and the disk was not to be read: see [`StorageTier::Memory`](super::StorageTier::Memory).
     #[error("the data is not in memory")]
     NotInMemory,
     /// The revision is above what this store has applied.

@@ -179,8 +179,8 @@ pub trait TupleReader: Send + Sync {
 
 /// What a store has beside its tuples, at the revision of a view.
 pub trait ViewMetadata: Send + Sync {
-    /// When the version of `key` that the entry at `at` wrote was written, if that is known: a time of its own, else that
-    /// of its write. A view that is not of a whole store knows none.
+    /// The time of the version of `key` that the entry at `at` wrote, if known: the time stored with the tuple, or else the
+    /// time of its write. A view that does not show a whole store knows no times.
     fn write_time(&self, key: &TupleKey, at: Revision) -> Result<Option<TimestampMs>, StoreError> {
         let _ = (key, at);
         Ok(None)
@@ -241,7 +241,7 @@ impl ChangeRecord {
         Some(WriteRecord { time: self.time?, author: self.author.clone()? })
     }
 
-    /// When it happened, if that is known. Records from before [`ChangeRecord::time`] may have it in their metadata.
+    /// When the transaction happened, if known. Records from before [`ChangeRecord::time`] may have the time in their metadata.
     #[must_use]
     pub fn written_at(&self) -> Option<TimestampMs> {
         self.time.or_else(|| time_of(&self.metadata_json))
@@ -433,13 +433,14 @@ pub trait StateBatch: ModelBatch {
         Ok(self.lookup_written(store, key)?.map(|(_, qualifiers)| qualifiers))
     }
 
-    /// The same, with the revision that wrote them.
+    /// Like [`StateBatch::lookup`], with the revision that wrote the qualifiers.
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError>;
 
     /// What the key-value table has under `key`, this batch's writes included.
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Reads key-value table keys ahead, all at once, which costs less than one by one. Changes no answer.
+    /// Reads the values of `keys` from the key-value table ahead of their use, all at once, which costs less than one by one.
+    /// Changes no answer.
     fn prefetch_values(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
         let _ = (store, keys);
         Ok(())
@@ -485,7 +486,7 @@ pub trait StateBatch: ModelBatch {
         self.put_at_time(store, at, tuple, None)
     }
 
-    /// The same, and keeps the time of the write with the tuple, for [`ViewMetadata::write_time`].
+    /// Like [`StateBatch::put`], and keeps the time of the write with the tuple, for [`ViewMetadata::write_time`].
     fn put_at_time(
         &mut self,
         store: StoreId,
@@ -497,8 +498,8 @@ pub trait StateBatch: ModelBatch {
     /// Removes a tuple at `at`; earlier revisions still show it.
     fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError>;
 
-    /// Begins to index tuples by expiration, for [`StateStore::expired`]. Must be called once, before anything calls
-    /// that.
+    /// Begins to index tuples by expiration, for [`StateStore::expired`]. Must be called once, before the first call of
+    /// `expired`.
     fn index_expirations(&mut self) -> Result<(), StoreError>;
 
     /// Begins to keep the times of writes beyond their history: also of those that the changelog still has. Must be
@@ -510,7 +511,7 @@ pub trait StateBatch: ModelBatch {
         self.enforce_schema(store, at, at, text)
     }
 
-    /// The same for a schema that the entry at `written_at` brought.
+    /// Like [`StateBatch::put_schema`], for a schema that the entry at `written_at` wrote.
     fn enforce_schema(
         &mut self,
         store: StoreId,
@@ -597,7 +598,7 @@ pub struct Footprint {
 /// A visitor of keys and their values.
 pub type KeyValueVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// Reads ledgers.
+/// Reads the key-value tables of stores.
 pub trait KeyValues: Send + Sync {
     /// Visits what `store` keeps under the keys in `from..until`, in their order, until `visit` breaks. Shows the state
     /// of one moment.

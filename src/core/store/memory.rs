@@ -494,7 +494,7 @@ impl MemoryState {
     }
 }
 
-// The ledgers of the store in memory.
+// The key-value tables of the store in memory.
 
 impl KeyValues for MemoryStore {
     fn kept(&self, store: StoreId, from: &[u8], until: &[u8], visit: KeyValueVisitor<'_>) -> Result<(), StoreError> {

@@ -86,7 +86,7 @@ impl MemoryState {
         ReadableRevisions { oldest: self.oldest, applied: self.applied }
     }
 
-    /// The same state with what is not saved. Call it on each one that was loaded.
+    /// This state with its index by subject, which is not saved. Call this on every state that was loaded.
     pub(super) fn indexed(mut self) -> Self {
         for Tenant { tuples, naming, .. } in self.stores.values_mut() {
             for (group, subjects) in tuples {

@@ -23,7 +23,7 @@ impl<'a> Probe<'a> {
         Self { resource_type: &resource.object_type, resource_id: &resource.object_id, relation, subject }
     }
 
-    /// The same as a key.
+    /// The key of the tuple that the probe looks up.
     #[must_use]
     pub fn to_key(self) -> TupleKey {
         let resource = ObjectRef { object_type: self.resource_type.clone(), object_id: self.resource_id.clone() };

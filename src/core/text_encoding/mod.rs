@@ -1,5 +1,5 @@
-//! Text as people save it: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends of any system. Reads it
-//! as UTF-8, and says where and why an input is not text.
+//! Text as people save it: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends of any system. Reads it as
+//! UTF-8, and says where and why an input is not text. Also explains characters that are invisible or look like others.
 //!
 //! This module depends on no other: it returns UTF-8 with `\n` at the end of lines, or the line and column where it
 //! cannot, and must not know what the text means.
@@ -98,7 +98,7 @@ impl From<EncodingError> for io::Error {
 
 // Characters that look like others, or are invisible: word processors, web pages and terminals leave them in texts.
 
-/// What a person can do about `character`, if it is such a character.
+/// What a person can do about `character`, if it is invisible or looks like another character.
 #[must_use]
 pub fn look_alike(character: char) -> Option<String> {
     let code = u32::from(character);

@@ -41,7 +41,7 @@ impl<'a> SubjectChecks<'a> {
         Ok(Self::with_kind(plan, view, subject, kind(plan, subject)?, check_context))
     }
 
-    /// The same for a subject whose kind is known.
+    /// Like [`SubjectChecks::new`], for a subject whose kind is known.
     pub(super) fn with_kind(
         plan: &'a Plan,
         view: &'a dyn TupleReader,
@@ -70,11 +70,12 @@ impl<'a> SubjectChecks<'a> {
         object: &ObjectId,
         budget: &Budget,
     ) -> Result<CheckOutcome, CheckError> {
-        // If the order of questions can decide whether there is an answer at all, each begins without results.
+        // For a circular member, the order of questions can decide whether there is an answer at all, so each question begins
+        // without earlier results.
         if self.plan.member(member).circular {
             self.evaluation = None;
         }
-        // It is large, so it stays in its place.
+        // An evaluation is large, so it is borrowed in place and not moved out.
         let evaluation = match &mut self.evaluation {
             Some(evaluation) => evaluation,
             None => {
@@ -92,7 +93,7 @@ impl<'a> SubjectChecks<'a> {
 }
 
 impl<'a> SubjectChecks<'a> {
-    /// The same with an explanation, whose search has the same budget again.
+    /// Like [`SubjectChecks::decide`], with an explanation. The search for the explanation gets a full budget of its own.
     pub(super) fn explain(
         &mut self,
         member: MemberId,
@@ -201,8 +202,8 @@ impl<'a> ResourceChecks<'a> {
         self.evaluation.as_ref().and_then(|evaluation| evaluation.reader.conditions.next_expiry())
     }
 
-    /// Whether `subject` has the member; with a `rest`, it has it if it has all of that. Can be called again after an
-    /// error. A wildcard means what it means for [`SubjectChecks`].
+    /// Whether `subject` has the member. If a `rest` is given, having all of `rest` suffices. Can be called again after an
+    /// error. A wildcard as the subject has the same meaning as in [`SubjectChecks`].
     pub(in crate::engine) fn decide(
         &mut self,
         subject: &SubjectRef,

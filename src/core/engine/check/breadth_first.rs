@@ -54,7 +54,7 @@ pub(super) struct BreadthFirstSearch<'w, 'a> {
     pub(super) reader: &'w mut Reader<'a>,
     pub(super) knowledge: &'w mut SubjectMemo<'a>,
     pub(super) search: &'w mut SearchState<'a>,
-    /// Whether to take no shortcuts, so that the rank of an allowed node shows what it depends on.
+    /// Whether to take no shortcuts, so that the rank of an allowed node shows what the node depends on.
     pub(super) ranked: bool,
 }
 
@@ -179,7 +179,7 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
     }
 }
 
-/// Queues the node that step `at` leads to, if any; breaks if the subject is known to have it.
+/// Queues the node that step `at` leads to, if any; breaks if the subject is known to have that node.
 fn queue(knowledge: &mut SubjectMemo<'_>, steps: &mut Steps, at: usize, next: Option<Node>) -> ControlFlow<()> {
     let Some(next) = next else { return ControlFlow::Continue(()) };
     match knowledge.settled(next) {

@@ -122,7 +122,7 @@ impl Evaluation<'_> {
         Ok(value)
     }
 
-    /// The subject's attribute of that name, if it can have a value for one.
+    /// The subject's attribute called `name`; `None` if the subject cannot have a value for such an attribute.
     fn attribute_of_subject(&self, name: &RelationName) -> Option<MemberId> {
         let subject = &self.knowledge.subject;
         match subject.kind {
@@ -145,7 +145,7 @@ impl Reader<'_> {
         let meter = &mut self.meter;
         let mut values = SmallVec::<[ArgumentValue; 1]>::new();
         let mut is_usable = true;
-        // The look-up counts, and then each row but the one that it finds.
+        // The look-up counts as one read, which covers the first row. Each further row counts as another read.
         meter.read()?;
         let mut end = Ok(());
         let mut is_first = true;
@@ -153,7 +153,7 @@ impl Reader<'_> {
             if !std::mem::take(&mut is_first) {
                 end = meter.read();
             }
-            // Other rows than values are left from an earlier schema, or belong to another version of it.
+            // Rows that are not values of the attribute are left from an earlier schema, or belong to another schema version.
             if !row.qualifiers.expired(now) {
                 let is_value =
                     row.subject_type == of.value.name() && row.subject_relation.is_none() && row.qualifiers.is_empty();
@@ -243,7 +243,7 @@ impl Evaluation<'_> {
             Ok(CaveatOutcome::Missing(names)) => CaveatResult::Missing(names.into_iter().collect()),
             Err(error) => CaveatResult::Failed(error.to_string()),
         });
-        // Clients take a condition for a sign that the request matters, so a call that is decided has none.
+        // Clients take a condition as a sign that the request's context matters, so a decided call has no condition.
         let condition = (verdict == Verdict::Open).then(|| Condition {
             name: if let Call::Caveat { name, .. } = &call.call { name.to_string() } else { String::new() },
             expression: call.call.to_string(),

@@ -39,7 +39,8 @@ pub(super) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    /// Begins without results. It is too large to be moved for nothing, so all that can panic is made before it.
+    /// Begins without results. An evaluation is large, so all parts that can panic are made first: the struct can then be built
+    /// in place, without a copy.
     pub(super) fn new(
         plan: &'a Plan,
         view: &'a dyn TupleReader,
@@ -93,14 +94,14 @@ impl<'a> Evaluation<'a> {
         self.decide_on(member, object)
     }
 
-    /// The same with what is left of the last budget.
+    /// Like [`Evaluation::decide`], but with what is left of the last budget.
     pub(super) fn decide_on(&mut self, member: MemberId, object: &ObjectId) -> Result<Decision, CheckError> {
         let root = Node { member, object: self.reader.objects.intern(object), mode: TruthBound::Certain };
         let decision = match self.value(root)? {
             Verdict::True => Decision::Allowed,
             Verdict::False => Decision::Denied,
             Verdict::Open => match self.missing(root)? {
-                // It depends on itself alone.
+                // The value is open only because of an exclusion that depends on itself, not because of a caveat.
                 missing if missing.is_empty() => Decision::Denied,
                 missing => Decision::Conditional { missing },
             },
@@ -166,7 +167,7 @@ impl<'a> Evaluation<'a> {
         self.both_ways(|this, mode| this.expr(expr, at.in_mode(mode)))
     }
 
-    /// The same for an edge.
+    /// Like [`Evaluation::value_of_expr`], for an edge.
     pub(super) fn value_of_edge(&mut self, edge: &'a Edge, at: Node) -> Result<Verdict, CheckError> {
         self.both_ways(|this, mode| this.edge(edge, at.in_mode(mode)))
     }

@@ -355,7 +355,7 @@ impl<'a> Evaluation<'a> {
         };
         let mut shown = SelectedSteps::default();
         let filter = self.tuples_of(from, None);
-        // Nothing follows that an early end could skip.
+        // No further tuples are added, so it does not matter whether `add_tuples` ended early.
         let _ = self.add_tuples(&filter, from, &lead, show, &mut shown, builder)?;
         Ok(shown.condition(operator))
     }
@@ -445,7 +445,7 @@ impl<'a> Evaluation<'a> {
             Some(_) | None => None,
         };
         let below = proof.as_ref().and_then(|proof| proof.condition.clone());
-        // If it leads to nothing whatever the caveats result in, its own caveat had no influence.
+        // If the tuple leads to a denial whatever the caveats result in, the tuple's own caveat had no influence.
         if led != Verdict::False || below.is_some() {
             let own = tuple.caveat.as_ref().filter(|_| !tuple.expired).map(Condition::of);
             shown.conditions.extend(Condition::join(own.into_iter().chain(below), " && "));
@@ -501,7 +501,8 @@ impl ExplanationBuilder {
         Self { begun: HashMap::new(), nodes_left: nodes.max(1), bytes_left: bytes, depth: 0, truncated: false }
     }
 
-    /// Begins `node`. `Some` if it was begun before: with its condition, unless it is still unfinished further up.
+    /// Marks `node` as begun. Returns `None` the first time. Later calls return `Some` with the node's condition, which is
+    /// `None` while the node is still unfinished further up.
     pub(super) fn begin(&mut self, node: Node) -> Option<Option<Condition>> {
         let before = self.begun.get(&node).cloned();
         if before.is_none() {
@@ -529,7 +530,7 @@ impl ExplanationBuilder {
         true
     }
 
-    /// Takes the room for a condition, or cuts it if there is not enough.
+    /// Deducts `condition` from the room that is left, or cuts the condition if the room does not suffice.
     pub(super) fn write(&mut self, condition: Condition) -> Condition {
         let Some(left) = self.bytes_left.checked_sub(condition.text_bytes()) else {
             self.truncated = true;
@@ -575,7 +576,7 @@ fn collect(proof: &Proof, known: &mut SharedConditions) {
 
 impl<'a> Evaluation<'a> {
     pub(super) fn rank(&self, node: Node) -> u64 {
-        // Without a rank, nothing can be shown that it depends on.
+        // A node without a rank gets rank 0, so that no other node is shown as its support.
         self.knowledge.memo.rank(node).unwrap_or(0)
     }
 

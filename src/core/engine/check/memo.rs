@@ -41,8 +41,8 @@ pub(super) struct Memo {
     states: SmallMap<Node, State>,
     /// Nodes under way and provisional ones, in the order of entering.
     stack: Vec<Node>,
-    /// The lowest stack position that the frame on top, or anything finished inside it, relied on;
-    /// [`RELIED_ON_NOTHING`].
+    /// The lowest stack position that the frame on top, or anything finished inside it, relied on; [`RELIED_ON_NOTHING`] if
+    /// there is none.
     low: usize,
     /// How many nodes were found to be allowed.
     allowed: u64,
@@ -195,11 +195,11 @@ pub(super) struct Subject {
     pub(super) reference: SubjectRef,
     /// Its kind.
     pub(super) kind: SubjectKind,
-    /// The wildcard that would match it, made when it is first asked for: few relations admit one.
+    /// The wildcard that would match the subject. Made on first use, since few relations admit a wildcard.
     wildcard: OnceCell<SubjectRef>,
     /// Its object's id.
     pub(super) object: ObjectIx,
-    /// The member that it is, if it is a userset; also the excluding variant, if there is one.
+    /// The member that the subject names, if the subject is a userset; also the excluding variant, if there is one.
     itself: [Option<MemberId>; 2],
 }
 
@@ -212,7 +212,7 @@ impl Subject {
         Self { reference: reference.clone(), kind, wildcard: OnceCell::new(), object, itself }
     }
 
-    /// The wildcard that would match it.
+    /// The wildcard that would match the subject.
     pub(super) fn wildcard(&self) -> &SubjectRef {
         self.wildcard.get_or_init(|| {
             let object_type = self.reference.object.object_type.clone();
@@ -240,7 +240,8 @@ pub(super) struct SubjectMemo<'a> {
 }
 
 impl SubjectMemo<'_> {
-    /// Whether the subject has `node`, if that is known. Records it if the answer relies on a provisional denial.
+    /// Whether the subject has `node`, if that is known. If the answer is a provisional denial, records that the caller relies
+    /// on it.
     pub(super) fn settled(&mut self, node: Node) -> Option<bool> {
         if self.subject.is(node) {
             Some(true)

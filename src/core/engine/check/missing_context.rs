@@ -84,8 +84,8 @@ impl Walk {
 }
 
 impl<'a> Evaluation<'a> {
-    /// The missing parameters that the value of `root` depends on, which must be open. Empty if it depends on itself
-    /// alone, and that is no error.
+    /// The missing parameters that the value of `root` depends on; that value must be open. Empty if the value depends only on
+    /// itself and the schema does not treat such a cycle as an error.
     pub(super) fn missing(&mut self, root: Node) -> Result<Vec<String>, CheckError> {
         let mut walk = Walk::default();
         walk.enqueue(root.in_mode(TruthBound::Certain));
@@ -105,7 +105,7 @@ impl<'a> Evaluation<'a> {
             }
         }
         let mut names = BTreeSet::new();
-        // The first part is that of the root.
+        // The root's part is first in the list, so it is popped last, when `names` is complete.
         while let Some((node, found)) = walk.parts.pop() {
             names.extend(found);
             let is_shared = !walk.crossed && names.len() <= MAX_SHARED_PARAMETERS;

@@ -6,7 +6,8 @@
 //! [`memo`] keeps results.
 //!
 //! [`memo`] also explains cycles, [`node::TruthBound`] conditions, [`missing_context`] what a conditional answer
-//! depends on, and [`residual`] what remains to check for a candidate of a lookup.
+//! depends on, and [`residual`] what remains to check for a candidate of a lookup. `explain.rs` finds the reasons
+//! for a decision.
 
 mod batch;
 mod breadth_first;

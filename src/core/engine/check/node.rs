@@ -26,9 +26,9 @@ impl ObjectIx {
 /// and `b` not possible, and possible where `a` is possible and `b` not certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum TruthBound {
-    /// Whether the subject has it whatever the open conditions result in.
+    /// Whether the subject has the member whatever the open conditions result in.
     Certain,
-    /// Whether the subject has it for some result of the open conditions.
+    /// Whether the subject has the member for some result of the open conditions.
     Possible,
 }
 
@@ -116,7 +116,7 @@ impl ObjectInterner {
             ObjectIx(u32::try_from(self.ids.len()).expect("a budget of reads bounds the ids of an evaluation"));
         self.ids.push(id);
         if self.ids.len() > INLINE_ENTRIES {
-            // The others stood alone so far.
+            // The earlier ids were only in the list so far: when the list outgrows its inline size, all ids enter the map.
             let first = if self.ids.len() == INLINE_ENTRIES + 1 { 0 } else { number.0 };
             let new = self.ids[first as usize..].iter().cloned().zip((first..).map(ObjectIx));
             self.numbers.get_or_insert_default().extend(new);

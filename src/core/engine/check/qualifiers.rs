@@ -111,7 +111,7 @@ impl<'a> QualifierEvaluator<'a> {
         let verdict = match self.run_caveat(caveat, meter)? {
             Ok(CaveatOutcome::True) => Verdict::True,
             Ok(CaveatOutcome::False) => Verdict::False,
-            // This tuple excludes: a granting one does not count if the schema lacks its caveat.
+            // Only an excluding tuple gets here: a granting tuple whose caveat the schema version lacks is not accepted.
             Err(CheckError::UnknownCaveat { .. }) if self.plan.is_beside() => Verdict::True,
             Ok(CaveatOutcome::Missing(_)) | Err(_) => Verdict::Open,
         };

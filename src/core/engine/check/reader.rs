@@ -45,7 +45,7 @@ pub(super) struct TupleEdge<'w> {
 }
 
 impl TupleEdge<'_> {
-    /// The node that it leads to, if the tuple counts in that node's mode.
+    /// The node that the tuple leads to, if the tuple counts in that node's mode.
     pub(super) fn open(&self) -> Option<Node> {
         self.to.filter(|node| self.verdict.counts(node.mode))
     }
@@ -61,7 +61,7 @@ impl<'a> Reader<'a> {
         ObjectRef { object_type, object_id: self.objects.id(node.object).clone() }
     }
 
-    /// Whether a tuple of the relation that counts names the subject itself or everyone of its type.
+    /// Whether the relation has a tuple that counts and that names the subject itself or everyone of its type.
     pub(super) fn holds(&mut self, node: Node, relation: &RelationPlan, subject: &Subject) -> Result<bool, CheckError> {
         self.read_held(node.member, 1, subject)?;
         if let Some(holds) = self.held(node)? {
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
         end.map(|()| all)
     }
 
-    /// The subjects that a tuple of the relation can name for this one: itself, and everyone of its type.
+    /// The subjects by which a tuple of the relation can grant to `subject`: the subject itself, and the wildcard of its type.
     pub(super) fn own_subjects<'s>(
         &self,
         relation: &RelationPlan,
@@ -274,7 +274,7 @@ impl<'a> Reader<'a> {
             let hop = arrow.hop(row.subject_type, row.subject_relation);
             let names = (row.subject_type, row.subject_id, row.subject_relation);
             let accepted = hop.filter(|_| relation.accepts(names, row.qualifiers));
-            // An existing tuple that does not count keeps the targets of the arrow from all agreeing.
+            // A stored tuple that does not count is still visited: it makes an arrow false that needs all of its targets.
             let is_there = hop.is_some() || relation.is_exact();
             if row.subject_id == "*" || !is_there || (accepted.is_none() && plan.ignores_strangers()) {
                 return Ok(ControlFlow::Continue(()));
@@ -359,8 +359,8 @@ fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx,
         .map_err(|error| CheckError::Store(StoreError::Corrupt { place: "tuples", what: error.to_string() }))
 }
 
-/// The index of the first waiting node that the subject has because a tuple without a caveat names it there, as far as
-/// reading from the subject's side shows. If only a few nodes wait, that side is not read.
+/// The index of the first waiting node that a tuple without a caveat grants to the subject, as far as reading from the
+/// subject's side shows. If only a few nodes wait, the subject's side is not read.
 pub(super) fn first_held(
     reader: &mut Reader<'_>,
     knowledge: &SubjectMemo<'_>,

@@ -46,7 +46,7 @@ pub fn check(
     if suspension::since(&check_context.suspended, subject)?.is_some() {
         return Ok(suspension::DENIED);
     }
-    // It is large, and nothing moves it from here.
+    // An evaluation is large, so it is made here, where it stays and is never moved.
     let mut evaluation = Evaluation::new(plan, view, subject, kind, QualifierEvaluator::new(plan, check_context));
     let decision = evaluation.decide(member, &resource.object_id, budget)?;
     Ok(evaluation.outcome(decision))
@@ -112,7 +112,7 @@ pub fn check_bulk(
     }
     order.sort_unstable();
     let mut results: Vec<Option<Result<CheckOutcome, CheckError>>> = items.iter().map(|_| None).collect();
-    // Of the last group that had a question for the view.
+    // The checks of the last group that had to read the view, with the number of that group. The next group reuses them.
     let mut last: Option<(usize, SubjectChecks<'_>)> = None;
     for (group, index) in order {
         let item = &items[index];

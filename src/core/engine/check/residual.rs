@@ -28,8 +28,9 @@ pub(in crate::engine) struct Residual {
 }
 
 impl Residual {
-    /// Whether the parts of what leads to `wanted` can be asked one by one. They cannot where an exclusion may depend on
-    /// itself, since such a question has no answer; nor where stored relationships may not count.
+    /// Whether the parts of the rewrites that lead to `wanted` can be checked one by one. They cannot where an exclusion may
+    /// depend on itself, since such a question has no answer; nor under an inactive schema version, where stored relationships
+    /// may not count.
     pub(in crate::engine) fn may_be_asked(plan: &Plan, wanted: MemberId) -> bool {
         !plan.member(wanted).circular && !plan.is_beside()
     }
@@ -53,7 +54,7 @@ impl Residual {
 }
 
 impl Evaluation<'_> {
-    /// Whether the subject has `member` of `object`, which it has if it has all of `rest`.
+    /// Whether the subject has `member` of `object`. Having all of `rest` suffices; otherwise a full check decides.
     pub(super) fn decide_found(
         &mut self,
         member: MemberId,
@@ -65,7 +66,7 @@ impl Evaluation<'_> {
         let mut next = Some(rest);
         while let Some(rest) = next {
             if !self.has(rest)? {
-                // Another way may lead there.
+                // This way fails, but another way may grant the member: run a full check.
                 return self.decide_on(member, object);
             }
             next = rest.above.as_deref();

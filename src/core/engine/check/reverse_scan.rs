@@ -61,7 +61,7 @@ impl ReverseScans {
         self.sides.get(&relation)?.named.as_deref()
     }
 
-    /// The aim for looking up the subject itself in `relation`, or everyone of its type.
+    /// The hint for look-ups in `relation`: of the subject itself or, with `everyone`, of the wildcard of its type.
     pub(super) fn aim(&mut self, relation: MemberId, everyone: bool) -> &mut ProbeHint {
         &mut self.sides.get_or_insert_with(relation, RelationScan::new).aims[usize::from(everyone)]
     }

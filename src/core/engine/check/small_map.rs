@@ -27,7 +27,7 @@ impl<K: Copy + Eq + Hash, V> SmallMap<K, V> {
         self.many.as_ref().map_or(self.few.len(), |many| many.len())
     }
 
-    /// Removes all entries. Keeps its memory, unless that is much.
+    /// Removes all entries. Keeps the allocated memory, unless the table is large.
     pub(super) fn clear(&mut self) {
         self.few.clear();
         empty(&mut self.many);
@@ -85,7 +85,7 @@ impl<K: Copy + Eq + Hash, V> SmallMap<K, V> {
         }
     }
 
-    /// The large table, if one more entry needs it.
+    /// The hash table, if one more entry does not fit into the list.
     fn large<'t>(
         few: &mut SmallVec<[(K, V); INLINE_ENTRIES]>,
         many: &'t mut Option<Box<HashMap<K, V>>>,
@@ -102,7 +102,7 @@ impl<K: Copy + Eq + Hash, V> SmallMap<K, V> {
 /// A larger table costs more to empty than a new one costs to fill.
 const MAX_POOLED_ENTRIES: usize = 1024;
 
-/// Empties a table. It keeps its memory, unless that is much.
+/// Empties a table. Keeps the allocated memory, unless the table is large.
 pub(super) fn empty<K, V>(table: &mut Option<Box<HashMap<K, V>>>) {
     if let Some(entries) = table {
         if entries.capacity() > MAX_POOLED_ENTRIES {

@@ -28,7 +28,7 @@ pub(super) fn of_objects(
         call: call.call.to_string(),
         reason,
     };
-    // Nothing that is asked here reads the object.
+    // No operand that is evaluated here reads the object, so any object id will do.
     let at = (member, &ObjectId::wildcard());
     let Some(indexed) = call.indexed(AttributeHolder::Object) else {
         if call.attributes_of(AttributeHolder::Object).next().is_some() {
@@ -73,7 +73,7 @@ pub(super) fn of_subjects(
             return Ok(Vec::new());
         }
     }
-    // For excluding, a subject with another value differs from one without any, so the index does not suffice.
+    // For excluding, a subject with another value differs from a subject without a value, so the index does not suffice.
     if let Some(indexed) = call.indexed(AttributeHolder::Subject).filter(|_| !call.excludes)
         && let (OperandValue::Known(value), _) = checks.operand(indexed.value, at, spent.budget())?
         && value.as_bool() != Some(false)

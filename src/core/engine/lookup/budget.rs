@@ -97,8 +97,8 @@ impl LookupMeter {
         &self.budget
     }
 
-    /// Whether the batch has done its share of work. Where one check takes more than that, others that share its results
-    /// may take as much again: in the next batch, the first of them would take it all.
+    /// Whether the batch has done its share of work. The share is at least twice the work of the most expensive check, so that
+    /// later checks can use that check's results: in a new batch, the first of them would have to repeat all of its work.
     pub(super) fn batch_is_spent(&self) -> bool {
         match self.brief_until {
             Some(until) => self.batch_reads >= BRIEF_READS || Instant::now() >= until,

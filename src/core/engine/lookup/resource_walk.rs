@@ -119,7 +119,7 @@ impl ResourceWalk {
 
     /// The next candidate that is known without another step.
     pub(super) fn take(&mut self) -> Option<Candidate> {
-        // A list that is refused has no results before.
+        // A call can make the lookup refuse the whole list, so no candidate is returned before the calls were examined.
         if self.has_calls_left { None } else { self.candidates.pop_front() }
     }
 
@@ -151,7 +151,7 @@ impl ResourceWalk {
                     return Ok(());
                 }
                 let Some(certain) = way.certain.beyond(&row.tuple.qualifiers, walked_at) else { return Ok(()) };
-                // Some stored tuples may not count.
+                // An inactive schema version may not accept every stored tuple, so a check must decide.
                 let certain = if plan.is_beside() { CertainUntil::NEVER } else { certain };
                 self.meet(Node { member: way.to, object: row.tuple.key.resource.object_id.clone(), certain });
                 Ok(())

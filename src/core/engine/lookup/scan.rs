@@ -98,7 +98,8 @@ impl CertainUntil {
     pub(super) const NEVER: Self = Self(TimestampMs(0));
     pub(super) const ALWAYS: Self = Self(TimestampMs(u64::MAX));
 
-    /// The same beyond a tuple with these qualifiers; `None` if that had expired at `walked_at`, and so is ignored.
+    /// The certainty that remains after following a tuple with these qualifiers; `None` if the tuple had expired at
+    /// `walked_at`, and so is ignored.
     pub(super) fn beyond(self, qualifiers: &Qualifiers, walked_at: TimestampMs) -> Option<Self> {
         match (&qualifiers.caveat, qualifiers.expires_at) {
             _ if qualifiers.expired(walked_at) => None,
@@ -108,7 +109,7 @@ impl CertainUntil {
         }
     }
 
-    /// Whether it is certain at this time.
+    /// Whether what the walk found is still certain at `now`.
     pub(super) fn at(self, now: TimestampMs) -> bool {
         self.0 > now
     }

@@ -36,7 +36,7 @@ pub(super) struct Status {
     pub(super) given: bool,
     /// Until when having this member implies having the wanted one, for subjects that also have the rest.
     pub(super) certain: CertainUntil,
-    /// The rest, if there is any. It has no meaning where nothing is certain.
+    /// The operands that are still to be checked, if any. Has no meaning where nothing is certain.
     pub(super) rest: Option<Arc<Residual>>,
 }
 
@@ -186,7 +186,7 @@ impl SubjectWalk {
                 let Some(certain) = way.status.certain.beyond(&row.tuple.qualifiers, walked_at) else {
                     return Ok(());
                 };
-                // Some stored tuples may not count.
+                // An inactive schema version may not accept every stored tuple, so a check must decide.
                 let is_doubtful = plan.is_beside() || certain == CertainUntil::NEVER;
                 let status = if is_doubtful { way.status.doubtful() } else { Status { certain, ..way.status.clone() } };
                 match &way.rows {
@@ -268,7 +268,8 @@ impl SubjectWalk {
         Ok(())
     }
 
-    /// Follows the operand at `place` of the union that gives the member of `at`, or its whole rewrite if that is none.
+    /// Follows the operand at `place` of the union that defines the member of `at`, or the member's whole rewrite if the
+    /// rewrite is not a union.
     fn operand<'a>(
         &mut self,
         with: &mut Turn<'_, 'a>,
@@ -293,7 +294,7 @@ impl SubjectWalk {
     }
 
     /// Follows an operand down to its first part, which has the status `first`. A subject that has all operands of an
-    /// intersection is found in the first, unless a wildcard grants that one and another names the subject.
+    /// intersection is found in the first, unless a wildcard grants the first operand and another operand names the subject.
     fn first_part<'a>(
         &mut self,
         with: &mut Turn<'_, 'a>,
@@ -403,7 +404,8 @@ impl SubjectWalk {
         Ok(())
     }
 
-    /// An attribute can give a subject more than one without it has, or less, on either side of an exclusion.
+    /// Makes the holder of an attribute a candidate both for being granted and for being excluded: on either side of an
+    /// exclusion, an attribute can give its holder more than other subjects have, or less.
     fn holder(&mut self, key: &TupleKey, status: &Status) {
         for status in [status.doubtful(), status.taken_away()] {
             self.candidates.push_back(Candidate { object: key.resource.object_id.clone(), status });

@@ -76,7 +76,7 @@ struct SubjectEvidence {
     sure: bool,
     /// What a subject that is not sure must have besides, if nothing else is in doubt.
     rest: Option<Arc<Residual>>,
-    /// Whether it was checked, and returned if it has the permission.
+    /// Whether the subject was checked, and returned if it has the permission.
     is_decided: bool,
 }
 
@@ -84,9 +84,9 @@ struct SubjectEvidence {
 enum Stage {
     /// Nothing was checked yet.
     New,
-    /// No wildcard grants it: each subject is returned as it is found.
+    /// No wildcard grants the permission: each subject is returned as it is found.
     ByName,
-    /// A wildcard grants it, with this decision: all subjects are gathered before the first is checked.
+    /// A wildcard grants the permission, with this decision: all subjects are gathered before the first is checked.
     Gathering(Decision),
     /// The gathered subjects are checked, the last one first.
     Deciding { everyone: Decision, left: Vec<ObjectId>, excluded: Vec<ExcludedSubject> },
@@ -164,7 +164,7 @@ impl SubjectLookup {
         match mem::replace(&mut self.stage, Stage::Done) {
             Stage::New => {
                 self.stage = self.begin(checks)?;
-                // Without a wildcard, that took nothing.
+                // Without a wildcard, `begin` read nothing, so the batch goes on.
                 if self.spent.batch_is_spent() { Ok(Some(Vec::new())) } else { self.batch(plan, view, checks, unnamed) }
             }
             Stage::ByName => self.by_name(plan, view, checks, unnamed),
@@ -244,7 +244,7 @@ impl SubjectLookup {
             let met = self.met.entry(object).or_default();
             met.given |= status.given;
             met.taken_away |= !status.given;
-            // What expires is checked, since the wildcard's answer must be valid for as long.
+            // A grant that expires is left to a check, since the wildcard's answer is valid only as long as that grant.
             if status.given && status.certain == CertainUntil::ALWAYS {
                 met.sure |= status.rest.is_none();
                 met.rest = met.rest.take().or(status.rest);
@@ -300,7 +300,7 @@ impl SubjectLookup {
         Ok(Some(found))
     }
 
-    /// Whether a subject has the permission; with a `rest`, it has it if it has all of that.
+    /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices.
     fn decide(
         &mut self,
         checks: &mut ResourceChecks<'_>,

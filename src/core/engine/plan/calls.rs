@@ -19,7 +19,7 @@ pub(in crate::engine) struct CallPlan {
     pub(in crate::engine) caveat: Option<Arc<Caveat>>,
     /// An operand for each parameter, in the order of their names.
     pub(in crate::engine) operands: Box<[Operand]>,
-    /// Whether it is used for excluding, and so is true where an attribute has no value.
+    /// Whether the call is used for excluding, and so is true where an attribute has no value.
     pub(in crate::engine) excludes: bool,
     /// The two operands, if the call is true exactly when they are equal.
     equality: Option<[Operand; 2]>,
@@ -41,7 +41,7 @@ pub(in crate::engine) enum Operand {
 pub(in crate::engine) struct IndexedAttribute<'a> {
     pub(in crate::engine) name: &'a RelationName,
     pub(in crate::engine) of: AttributeType,
-    /// The value that it must have. It does not depend on the holder.
+    /// The value that the attribute must have. The value does not depend on the holder.
     pub(in crate::engine) value: &'a Operand,
 }
 
@@ -67,7 +67,7 @@ impl CallPlan {
         Self { call: call.clone(), caveat, operands: operands.into(), excludes, equality }
     }
 
-    /// The attributes of `holder` that it reads.
+    /// The attributes of `holder` that the call reads.
     pub(in crate::engine) fn attributes_of(&self, holder: AttributeHolder) -> impl Iterator<Item = &RelationName> {
         self.call.attributes().filter(move |read| read.holder == holder).map(|read| &read.name)
     }
@@ -86,7 +86,7 @@ impl CallPlan {
 
     pub(super) fn lead(&self) -> Lead {
         match self.indexed(AttributeHolder::Object) {
-            // What is false is not stored.
+            // A `bool` attribute that is false is not stored, so no index finds its holders.
             Some(IndexedAttribute { value: Operand::Constant(value), .. }) if value.as_bool() == Some(false) => {
                 Lead::None
             }
@@ -111,13 +111,14 @@ impl Operand {
         }
     }
 
-    /// Whether it is an attribute of `holder`.
+    /// Whether the operand is an attribute of `holder`.
     pub(in crate::engine) fn is_of(&self, holder: AttributeHolder) -> bool {
         matches!(self, Self::Attribute(read, _) if read.holder == holder)
     }
 }
 
-/// The sides of a caveat that is a single `==`. Values of different types can be equal too, so both must have one.
+/// The sides of a caveat that is a single `==`. Values of different types can be equal too, so both sides must have the same
+/// type.
 fn equality(caveat: &Caveat, operands: &[Operand]) -> Option<[Operand; 2]> {
     let mut types = caveat.parameters().values();
     let of = types.next().filter(|first| types.all(|other| other == *first)).and_then(AttributeType::of_parameter)?;
@@ -135,9 +136,9 @@ pub(super) enum Lead {
     Relation,
     /// By the objects that have a value.
     Index,
-    /// The same, unless the request has no value, or asks for a `bool` that is false.
+    /// Like [`Lead::Index`], unless the request has no value, or asks for a `bool` that is false.
     IndexOrNone,
-    /// It holds for all objects or for none, depending on the question.
+    /// The call holds for all objects or for none, depending on the question.
     AllOrNothing,
     /// Not at all: it can only narrow.
     None,

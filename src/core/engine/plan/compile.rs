@@ -33,7 +33,7 @@ impl Plan {
     /// As [`Plan::new`] does.
     #[must_use]
     pub fn beside(schema: Arc<Schema>, current: &Schema) -> Self {
-        // A schema that ignores what it does not accept needs no additions for it.
+        // A schema that ignores the tuples that it does not accept needs no additional members for them.
         let beside = if schema.strangers == InvalidTuples::Ignored {
             None
         } else {
@@ -57,7 +57,7 @@ impl Plan {
                     uncompared(type_id, definition.name.clone(), name.clone(), body)
                 }));
             }
-            // After them, in the same order: what is written to permissions.
+            // After the named members, in the same order: the members for what is written to permissions.
             for (definition, name, relation) in schema.written_permissions() {
                 let stored = names.stored(&definition.name, name);
                 let body = Body::Relation(names.relation(&relation.allowed, stored, *side));
@@ -295,7 +295,7 @@ impl<'a> Names<'a> {
             Rewrite::Computed(name) => Expr::Edge(Edge::Member(self.member_id(self.type_id(object_type), name, side))),
             Rewrite::Arrow { tupleset, target, kind } => {
                 let arrow = self.arrow(schema, object_type, tupleset, target, side);
-                // If no type on the left has the target, nobody has it on any object, or on all.
+                // If no type on the left has the target, the arrow grants nothing, whether it needs any object or all.
                 match kind {
                     _ if arrow.hops.iter().all(|hop| hop.target.is_none()) => Expr::Nil,
                     ArrowKind::Any => Expr::Edge(Edge::Arrow(arrow)),

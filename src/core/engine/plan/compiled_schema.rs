@@ -49,7 +49,7 @@ pub(in crate::engine) struct Member {
     pub(in crate::engine) name: RelationName,
     /// How it is computed.
     pub(in crate::engine) body: Body,
-    /// Some relations of the same object whose tuples suffice for it: a subject that one of them names has it.
+    /// Some relations of the same object that suffice for this member: a subject that one of their tuples names has the member.
     pub(in crate::engine) relations: Box<[MemberId]>,
     /// Whether it leads to unions only, directly and indirectly. A pure member needs no recursion and no tracking of
     /// cycles: one walk over what it reaches gives the answer.
@@ -241,8 +241,8 @@ impl Plan {
         object_type: &str,
         name: Option<&str>,
     ) -> Option<MemberId> {
-        // Comparing a few names takes less time than hashing one. Where members exist twice, the userset may also lead
-        // to one that no question can name.
+        // Comparing a few names takes less time than hashing one. Where members exist twice, the userset may also lead to a
+        // member that no question can name.
         if relation.usersets.len() <= LINEAR_SEARCH_USERSETS || self.twins > 0 {
             let is_named = |userset: &&Userset| {
                 self.type_name(userset.object_type).as_str() == object_type
@@ -312,7 +312,7 @@ impl RelationPlan {
 }
 
 impl Expr {
-    /// Whether one of its own parts is a call.
+    /// Whether the expression contains a call, not counting the members that it refers to.
     pub(super) fn has_call(&self) -> bool {
         match self {
             Self::Call(_) => true,

@@ -59,7 +59,7 @@ impl<'a> InactiveVersionMembers<'a> {
                 let accepts_all = |it: &Relation| stored.allowed.iter().all(|kind| it.allows_exactly(kind));
                 member.written().is_some_and(accepts_all)
             }
-            // No rewrite refers to it.
+            // The version lacks the relation, so none of its rewrites reads these tuples.
             None => true,
         };
         if relations(current).all(accepts) {

@@ -51,7 +51,7 @@ impl Reachability {
         }
     }
 
-    /// The members that refer to this one.
+    /// The members that refer to `member`.
     pub(super) fn dependents(&self, member: MemberId) -> &[MemberId] {
         &self.dependents[member.index()]
     }

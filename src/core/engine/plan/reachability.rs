@@ -4,7 +4,7 @@
 //! The reach of a kind is the least set that holds every relation whose tuples can name the kind, and every member
 //! whose rewrite can be satisfied from members of the set: any operand of a union, all operands of an intersection, the
 //! left side of an exclusion. So a member outside it is false in every state of the tuples, on either side of an
-//! exclusion.
+//! exclusion. Also finds the members that lead to an operator other than union, and those that lead to a call or a wildcard.
 
 use super::compiled_schema::each_reference;
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan};

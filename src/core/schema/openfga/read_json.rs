@@ -31,7 +31,7 @@ pub(super) fn read(text: &str) -> Result<Model, SchemaError> {
             conditions = all.map(|(key, node)| condition(key, node)).collect::<Result<_, _>>()?;
         }
     }
-    // The default from the time of a single version.
+    // A model without a version counts as 1.1, the default from the time when there was only one version.
     let schema_version = schema_version.unwrap_or_else(|| At { value: "1.1".to_owned(), place: root.place() });
     Ok(Model { files: vec![File { name: None, text: text.to_owned() }], schema_version, types, conditions })
 }

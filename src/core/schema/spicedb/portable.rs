@@ -1,4 +1,4 @@
-//! A schema's text as SpiceDB's own parser reads it, which takes less than this one.
+//! A schema's text as SpiceDB's own parser reads it, which accepts less than Quorate's parser.
 
 use super::features::Feature;
 use super::parse;

@@ -1,4 +1,4 @@
-//! The statements of a text: features, definitions, partials, imports, and what stands inside of them.
+//! The statements of a text: features, definitions, caveats, partials, imports, and what stands inside of them.
 
 use super::super::ast::{
     At, Block, CaveatNode, Expr, File, Item, MemberBody, MemberNode, ParameterNode, Statement, StatementKind,
@@ -146,7 +146,7 @@ impl Parser<'_> {
         Ok(MemberNode { name, comment, body: MemberBody::Permission { annotation, expr } })
     }
 
-    /// The operator that is meant by the current token, if other languages have that one.
+    /// The operator of this language that the current token stands for, if the token is an operator of other languages.
     fn operator_of_others(&self) -> Option<char> {
         match self.current.text {
             "or" | "|" => Some('+'),
@@ -193,7 +193,7 @@ impl Parser<'_> {
         if self.take(TokenKind::With)?.is_some() {
             if !self.at(TokenKind::Expiration) {
                 allowed.caveat = Some(self.caveat_name()?);
-                // Without that line, the word is a name like any other.
+                // Without `use expiration`, `and` is a name like any other.
                 if self.at(TokenKind::Identifier) && self.current.text == "and" {
                     return Err(self.wrong("`and expiration` needs the line `use expiration` at the top of the schema"));
                 }
