@@ -17,6 +17,9 @@ ONLY ?=
 SPICEDB ?=
 OPENFGA ?=
 
+# The program of an earlier release, for `make test-released`.
+RELEASED ?=
+
 # How many seeds `make sim` runs, and from which on.
 SEEDS ?= 5000
 FIRST ?= 1
@@ -66,7 +69,7 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 
 .NOTPARALLEL:
 .PHONY: help run build dist test test-format test-lint test-build test-units test-api test-conformance test-clusters test-sim test-clients test-console
-.PHONY: test-migrate test-deploy test-regions test-deny test-dist
+.PHONY: test-migrate test-released test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
 .PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
 .PHONY: edges scim tokens growth size bench-etcd bench packages-bench
@@ -181,6 +184,11 @@ test-dist: packages-test-dist dist
 test-peers: packages-test
 	$(BINARIES)
 	tests/peers/run "$(CARGO_TARGET_DIR)/debug/quorate"
+
+## test-released: nothing of the program RELEASED is missing, and a cluster of both works. Not in CI: it needs that program
+test-released: packages-test
+	$(BINARIES)
+	tests/released/run "$(RELEASED)" "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
 test-import: packages

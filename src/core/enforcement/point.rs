@@ -177,11 +177,11 @@ impl EnforcementPoint {
         loop {
             let view = self.view.load_full();
             view.running.fetch_add(1, SeqCst);
-            let ticket = CheckGuard { view };
+            let guard = CheckGuard { view };
             // If the view was replaced meanwhile, [`EnforcementPoint::advance`] may have missed this check, so the check begins
             // again.
-            if ticket.index() == self.newest.load(SeqCst) {
-                return Some(ticket).filter(|ticket| ticket.index() >= self.from.load(SeqCst));
+            if guard.index() == self.newest.load(SeqCst) {
+                return Some(guard).filter(|guard| guard.index() >= self.from.load(SeqCst));
             }
         }
     }
@@ -189,8 +189,8 @@ impl EnforcementPoint {
     /// Whether the check may answer now. If not, the point is *unavailable*, whatever the check has found. The guard must be
     /// kept until the answer is sent.
     #[must_use]
-    pub fn may_answer(&self, ticket: &CheckGuard, now: Duration) -> bool {
-        !SafetyRule::LookAgain.holds() || (self.has_lease(now) && ticket.index() >= self.from.load(SeqCst))
+    pub fn may_answer(&self, guard: &CheckGuard, now: Duration) -> bool {
+        !SafetyRule::LookAgain.holds() || (self.has_lease(now) && guard.index() >= self.from.load(SeqCst))
     }
 
     /// How much of the lease is left.
@@ -252,15 +252,15 @@ mod tests {
     #[test]
     fn the_lease_counts_from_the_sending_and_ends() {
         let point = leased();
-        let ticket = point.begin(at(3000)).expect("leased");
-        assert!(point.may_answer(&ticket, at(3099)) && !point.may_answer(&ticket, at(3100)));
+        let guard = point.begin(at(3000)).expect("leased");
+        assert!(point.may_answer(&guard, at(3099)) && !point.may_answer(&guard, at(3100)));
         assert!(point.begin(at(3100)).is_none());
         assert_eq!(point.lease_left(at(3000)), at(100));
         let number = point.renew(at(3200));
         point.granted(number, at(3300));
-        assert!(point.may_answer(&ticket, at(3300)));
+        assert!(point.may_answer(&guard, at(3300)));
         point.fenced();
-        assert!(!point.may_answer(&ticket, at(3300)));
+        assert!(!point.may_answer(&guard, at(3300)));
         point.granted(number, at(3301));
         assert!(point.begin(at(3301)).is_none(), "it was granted before");
     }
@@ -293,8 +293,8 @@ mod tests {
                 scope.spawn(|| {
                     while confirmed.load(SeqCst) < 2000 {
                         let before = confirmed.load(SeqCst);
-                        let ticket = point.begin(at(200)).expect("leased");
-                        assert!(ticket.index() >= before, "{} after {before} was confirmed", ticket.index());
+                        let guard = point.begin(at(200)).expect("leased");
+                        assert!(guard.index() >= before, "{} after {before} was confirmed", guard.index());
                     }
                 });
             }

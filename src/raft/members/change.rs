@@ -222,7 +222,7 @@ impl MemberChangeError {
 
     /// Rewords the error for a change that was begun before, so that it does not claim that nothing was changed.
     #[must_use]
-    pub(super) fn as_interrupted(self) -> Self {
+    pub(super) fn into_interrupted(self) -> Self {
         match self {
             Self::NotLeader { .. }
             | Self::Busy
@@ -307,12 +307,12 @@ mod tests {
             (MemberChangeError::CannotLead { node_id, why: "too far".into() }, false, false),
             (unknown, false, false),
         ];
-        for (error, at_first, as_interrupted) in cases {
-            assert_eq!((error.passes(false), error.passes(true)), (at_first, as_interrupted), "{error}");
+        for (error, at_first, after_beginning) in cases {
+            assert_eq!((error.passes(false), error.passes(true)), (at_first, after_beginning), "{error}");
             let unchanged = error.to_string().starts_with("nothing was changed");
             assert_eq!(Error::from(error.clone()).effect() == Some(Effect::None), unchanged, "{error}");
             let expected = if unchanged { MemberChangeError::Interrupted } else { error.clone() };
-            assert_eq!(error.as_interrupted(), expected);
+            assert_eq!(error.into_interrupted(), expected);
         }
     }
 }

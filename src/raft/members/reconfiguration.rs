@@ -105,7 +105,7 @@ impl Replica {
             self.take_vote(&membership, node_id).await?;
         }
         let removed = self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
-        removed.map_err(|error| if voted { error.as_interrupted() } else { error })?;
+        removed.map_err(|error| if voted { error.into_interrupted() } else { error })?;
         Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
     }
 
@@ -235,7 +235,7 @@ impl Replica {
                 Ok(last.log_id.index)
             }
             // An entry is already in the log, and the next leader may have it.
-            Err(error) if self.members_since() != before => Err(error.as_interrupted()),
+            Err(error) if self.members_since() != before => Err(error.into_interrupted()),
             Err(error) => Err(error),
         }
     }

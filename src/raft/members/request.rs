@@ -111,7 +111,7 @@ impl Replica {
 
 /// The error for the operator: after a change was begun, it must not say that nothing was changed.
 fn operator_error(error: MemberChangeError, begun: bool) -> MemberChangeError {
-    if begun { error.as_interrupted() } else { error }
+    if begun { error.into_interrupted() } else { error }
 }
 
 #[cfg(test)]

@@ -188,10 +188,10 @@ impl World {
         let takes = self.dice.below(80 * MS);
         self.after(next, Event::ToPoint(who, ToPoint::Check));
         let now = self.clock_of_point(who.point);
-        if let Some(ticket) = self.processes[who.point].point.begin(now) {
-            self.ask_a_node(who.point, &ticket);
+        if let Some(guard) = self.processes[who.point].point.begin(now) {
+            self.ask_a_node(who.point, &guard);
             let check = self.number();
-            self.processes[who.point].checks.insert(check, ticket);
+            self.processes[who.point].checks.insert(check, guard);
             self.after(takes, Event::ToPoint(who, ToPoint::Answer(check)));
         }
     }
@@ -199,11 +199,11 @@ impl World {
     fn answer(&mut self, who: ProcessId, check: u64) {
         let now = self.clock_of_point(who.point);
         let process = &mut self.processes[who.point];
-        let Some(ticket) = process.checks.remove(&check) else { return };
-        if process.point.may_answer(&ticket, now) && self.is_stale(who.point, ticket.index()) {
+        let Some(guard) = process.checks.remove(&check) else { return };
+        if process.point.may_answer(&guard, now) && self.is_stale(who.point, guard.index()) {
             self.counts.stale += 1;
         }
-        drop(ticket);
+        drop(guard);
         self.confirm(who);
     }
 }
@@ -345,8 +345,8 @@ impl World {
     }
 
     /// Asks a node about what the point lacks.
-    pub(super) fn ask_a_node(&mut self, point: usize, ticket: &CheckGuard) {
-        let behind = self.log.index.saturating_sub(ticket.index());
+    pub(super) fn ask_a_node(&mut self, point: usize, guard: &CheckGuard) {
+        let behind = self.log.index.saturating_sub(guard.index());
         // Any node that knows what the point knows may answer.
         let lag = if SafetyRule::AskAfresh.holds() { 0 } else { self.dice.below(behind + 1) };
         if self.log.index - lag < self.parts.last(self.enforced, |part| part == lacks(point)) {

@@ -11,12 +11,12 @@ use super::reachability::follow;
 
 /// The members that can lead to an exclusion that depends on itself.
 pub(super) fn circular(members: &[Member], dependents: &[Vec<MemberId>]) -> ReachSet {
-    let circles = circles(members, dependents);
+    let cycles = cycles(members, dependents);
     let mut begin = Vec::new();
     for (index, member) in members.iter().enumerate() {
         let mut closes = false;
         each_exclusion(member, &mut |right| {
-            expr_references(right, &mut |target| closes |= circles[target.index()] == circles[index]);
+            expr_references(right, &mut |target| closes |= cycles[target.index()] == cycles[index]);
         });
         if closes {
             begin.push(MemberId(index as u32));
@@ -29,7 +29,7 @@ pub(super) fn circular(members: &[Member], dependents: &[Vec<MemberId>]) -> Reac
 ///
 /// The algorithm of Kosaraju and Sharir in two walks: one along the references, which lists a member after all that it
 /// leads to unless they lead back, and one against them, in the opposite order.
-fn circles(members: &[Member], dependents: &[Vec<MemberId>]) -> Vec<usize> {
+fn cycles(members: &[Member], dependents: &[Vec<MemberId>]) -> Vec<usize> {
     let references: Vec<Vec<MemberId>> = members
         .iter()
         .map(|member| {
@@ -52,17 +52,17 @@ fn circles(members: &[Member], dependents: &[Vec<MemberId>]) -> Vec<usize> {
             }
         }
     }
-    let mut circles = vec![usize::MAX; members.len()];
+    let mut cycles = vec![usize::MAX; members.len()];
     for root in finished.into_iter().rev() {
         let mut left = vec![root];
         while let Some(at) = left.pop() {
-            if circles[at] == usize::MAX {
-                circles[at] = root;
+            if cycles[at] == usize::MAX {
+                cycles[at] = root;
                 left.extend(dependents[at].iter().map(|dependent| dependent.index()));
             }
         }
     }
-    circles
+    cycles
 }
 
 fn each_exclusion(member: &Member, visit: &mut impl FnMut(&Expr)) {
