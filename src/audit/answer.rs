@@ -106,6 +106,13 @@ impl CheckAnswer {
     }
 }
 
+/// For users of `quorate-edge` who name an answer by its text.
+impl From<&'static str> for CheckAnswer {
+    fn from(name: &'static str) -> Self {
+        Self(Cow::Borrowed(name))
+    }
+}
+
 impl From<&Decision> for CheckAnswer {
     fn from(decision: &Decision) -> Self {
         match decision {

@@ -82,8 +82,8 @@ impl Decisions {
     }
 
     /// Notes a question that a gateway took for this `answer`, because it got no decision.
-    pub fn add_refused(&mut self, item: &CheckItem, answer: CheckAnswer) {
-        self.note(item, answer, false);
+    pub fn add_refused(&mut self, item: &CheckItem, answer: impl Into<CheckAnswer>) {
+        self.note(item, answer.into(), false);
     }
 
     fn note(&mut self, item: &CheckItem, answer: CheckAnswer, is_allowed: bool) -> Option<usize> {

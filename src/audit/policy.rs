@@ -7,6 +7,13 @@ use std::collections::BTreeSet;
 #[error("has {0:?}, which is not a name; list plain names, or * for all")]
 pub struct NotAName(String);
 
+/// For users of `quorate-edge` who pass the error on as a text with `?`.
+impl From<NotAName> for String {
+    fn from(error: NotAName) -> Self {
+        error.to_string()
+    }
+}
+
 /// Some names, or all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NameSet(BTreeSet<String>);

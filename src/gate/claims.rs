@@ -54,7 +54,7 @@ impl Tokens {
             (Trust::Verify, _) if settings.discovery => {
                 let address = IssuerAddress::new(settings.issuer.as_deref().unwrap_or_default(), None);
                 let address = address.map_err(|error| wrong(None, error.to_string()))?;
-                Source::Issuer(IssuerKeys::new(address.with_proxy(settings.proxy.clone())))
+                Source::Issuer(IssuerKeys::new(address.with_proxy(rules.discovery_proxy().cloned())))
             }
             (Trust::Verify, Some(keys)) if keys.to_string_lossy().contains("://") => {
                 let message = format!(

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use http::HeaderName;
 use http::header::AUTHORIZATION;
-use quorate_io::Proxy;
 
 /// `[jwt]`: where to find tokens, and who must have signed them for whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,8 +12,6 @@ pub struct JwtSettings {
     pub keys: Option<PathBuf>,
     /// Whether the keys are fetched from the issuer instead.
     pub discovery: bool,
-    /// The proxy through which they are fetched.
-    pub proxy: Option<Proxy>,
     /// The required value of `iss`.
     pub issuer: Option<String>,
     /// A required value in `aud`.
@@ -34,7 +31,6 @@ impl Default for JwtSettings {
         Self {
             keys: None,
             discovery: false,
-            proxy: None,
             issuer: None,
             audience: None,
             header: AUTHORIZATION,

@@ -7,6 +7,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::Schema;
+use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
 
@@ -28,6 +29,8 @@ pub struct Rules {
     lenient: bool,
     actions: Actions,
     jwt: JwtSettings,
+    /// Not a field of `JwtSettings`, where it would break the struct literals of users of `quorate-edge`.
+    discovery_proxy: Option<Proxy>,
     /// The line of the first rule that needs the claims of a token.
     first_claim: Option<usize>,
     /// The line of each permission in `[actions]`.
@@ -117,7 +120,7 @@ impl Rules {
         let tokens = table.table("jwt")?;
         let is_strict = defaults.trusted.is_some();
         let tokens_at = tokens.as_ref().map(|table| table.at);
-        let jwt = read_jwt_settings(tokens, is_strict)?;
+        let (jwt, discovery_proxy) = read_jwt_settings(tokens, is_strict)?;
         let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
         let examples = table.tables("test")?.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;
@@ -137,6 +140,7 @@ impl Rules {
             warnings: warnings(file, &rules, no_audience.filter(|_| first_claim.is_some()), &line),
             actions: Actions::new(actions.into_iter().map(|(name, permission, _)| (name, permission)).collect()),
             jwt,
+            discovery_proxy,
             rules,
         };
         Ok((rules, examples))
@@ -230,6 +234,11 @@ impl Rules {
     #[must_use]
     pub fn jwt(&self) -> &JwtSettings {
         &self.jwt
+    }
+
+    /// The proxy through which the keys of the issuer are fetched.
+    pub(crate) fn discovery_proxy(&self) -> Option<&Proxy> {
+        self.discovery_proxy.as_ref()
     }
 
     /// The file with the rules.

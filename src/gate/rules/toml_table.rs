@@ -175,11 +175,16 @@ fn mistyped(at: usize, name: &str, wanted: &str, found: &DeValue<'_>) -> Spanned
     SpannedError::new(at, format!("`{name}` must be {wanted}, and this is {found}"))
 }
 
+/// The settings of `[jwt]`, and the proxy through which keys are discovered.
+///
 /// With `is_strict`, tokens that say that they are for another purpose are refused even if the file names no type.
-pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Result<JwtSettings, SpannedError> {
+pub(super) fn read_jwt_settings(
+    table: Option<Table<'_>>,
+    is_strict: bool,
+) -> Result<(JwtSettings, Option<Proxy>), SpannedError> {
     const DISCOVERY: &str = "`discovery` needs `issuer` and `audience`, and takes the place of `keys`";
     let usual = || if is_strict { JwtSettings::usual_types() } else { Vec::new() };
-    let Some(mut table) = table else { return Ok(JwtSettings { types: usual(), ..JwtSettings::default() }) };
+    let Some(mut table) = table else { return Ok((JwtSettings { types: usual(), ..JwtSettings::default() }, None)) };
     let header = table.text("header")?.map(|header| header_name(&header)).transpose()?;
     let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
     let algorithm = table.text("algorithm")?.map(known_algorithm).transpose()?;
@@ -189,7 +194,6 @@ pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Re
     let settings = JwtSettings {
         keys: text("keys")?.map(PathBuf::from),
         discovery: discovery.is_some(),
-        proxy,
         issuer: text("issuer")?,
         audience: text("audience")?,
         header: header.unwrap_or(AUTHORIZATION),
@@ -202,7 +206,7 @@ pub(super) fn read_jwt_settings(table: Option<Table<'_>>, is_strict: bool) -> Re
     if let Some(flag) = discovery.filter(|_| !fits) {
         return Err(SpannedError::new(flag.at, DISCOVERY));
     }
-    Ok(settings)
+    Ok((settings, proxy))
 }
 
 fn discovery_proxy(text: &Placed<String>, has_discovery: bool) -> Result<Proxy, SpannedError> {
@@ -290,7 +294,7 @@ mod tests {
         const DISCOVERY: &str = "discovery = true\nissuer = \"https://idp.test\"\naudience = \"app\"\n";
         let read_proxy = |text: &str| {
             let settings = read_jwt_settings(Some(Table::parse(text).expect("TOML")), false);
-            settings.map(|settings| settings.proxy).map_err(|error| error.message)
+            settings.map(|(_, proxy)| proxy).map_err(|error| error.message)
         };
         assert_eq!(read_proxy(DISCOVERY), Ok(None));
         assert_eq!(read_proxy(&format!("{DISCOVERY}proxy = \"environment\"")), Ok(Some(Proxy::Environment)));
