@@ -45,29 +45,26 @@ impl WriteCall {
         let mut info = details.error_info().filter(|info| info.domain != "openfga.dev")?.clone();
         let has_changed_state = noted(|notes| notes.effect.is_some()).unwrap_or(false);
         let (effect, preface) = self.outcome(&info, has_changed_state);
-        match effect {
-            Some(effect) => info.metadata.insert(Effect::DETAIL.to_owned(), effect.as_str().to_owned()),
-            None => info.metadata.remove(Effect::DETAIL),
-        };
+        info.metadata.insert(Effect::DETAIL.to_owned(), effect.as_str().to_owned());
         details.set_error_info(info.reason, info.domain, info.metadata);
         Some(Status::with_error_details(status.code(), format!("{preface}{}", status.message()), details))
     }
 
-    /// The effect, if one can be stated, and the words to put before the message.
-    fn outcome(self, info: &ErrorInfo, has_changed_state: bool) -> (Option<Effect>, &'static str) {
-        const UNKNOWN: (Option<Effect>, &str) = (Some(Effect::Unknown), "the outcome of the write is unknown: ");
+    /// The effect, and the words to put before the message.
+    fn outcome(self, info: &ErrorInfo, has_changed_state: bool) -> (Effect, &'static str) {
+        const UNKNOWN: (Effect, &str) = (Effect::Unknown, "the outcome of the write is unknown: ");
         const AT_ANY_STEP: [&str; 4] = ["UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED", "RATE_LIMITED"];
         let stated = info.metadata.get(Effect::DETAIL).map(|value| Effect::from_detail(value));
         match stated {
             _ if info.reason == "INTERNAL" => UNKNOWN,
-            Some(Effect::Partial | Effect::Unknown) => (stated, ""),
+            Some(effect @ (Effect::Partial | Effect::Unknown)) => (effect, ""),
             None if AT_ANY_STEP.contains(&info.reason.as_str()) => match (has_changed_state, self.may_be_repeated) {
                 (true, _) => UNKNOWN,
-                (false, true) => (Some(Effect::None), "nothing was written by this attempt: "),
-                (false, false) => (Some(Effect::None), "nothing was written: "),
+                (false, true) => (Effect::None, "nothing was written by this attempt: "),
+                (false, false) => (Effect::None, "nothing was written: "),
             },
-            // A refusal, which speaks only for its own step.
-            Some(Effect::None) | None => ((!has_changed_state).then_some(Effect::None), ""),
+            // A refusal speaks only for its own step. Without an effect, clients would take it for the whole call's.
+            Some(Effect::None) | None => (if has_changed_state { Effect::Partial } else { Effect::None }, ""),
         }
     }
 }
@@ -140,9 +137,9 @@ mod tests {
             note_effect(7, false);
             for code in TRANSIENT {
                 assert_explained(false, error(code), Some(Effect::Unknown), UNKNOWN);
-                assert_explained(false, error(code).with_effect(Effect::None), None, "");
+                assert_explained(false, error(code).with_effect(Effect::None), Some(Effect::Partial), "");
             }
-            assert_explained(false, error(ErrorCode::InvalidArgument), None, "");
+            assert_explained(false, error(ErrorCode::InvalidArgument), Some(Effect::Partial), "");
         };
         with_notes(after_a_change).await;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, Revision, RowName, SourceName, limits};
+use quorate_core::model::{Effect, Error, Revision, RowName, SourceName, limits};
 use quorate_raft::SourceChange;
 use quorate_runtime::clock::monotonic;
 
@@ -41,21 +41,34 @@ impl SourceService {
             let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
             let (outcome, done) = self.change_source(call, &source, SourceChange::Remove { keep }).await?;
             outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-            let mut rows = 0;
-            let mut newest = done.revision;
-            let end = call.deadline.min(monotonic() + TURN);
-            loop {
-                let step = self.next_removal(call, newest, &state).await?;
-                let (outcome, done) = self.change_source(call, &source, step).await?;
-                let report = outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-                newest = done.revision;
-                rows += report.rows;
-                if report.finished || monotonic() >= end {
-                    let zookie = self.changed(call.store, &done)?;
-                    return Ok(RemovalProgress { done: report.finished, rows, zookie });
-                }
-            }
+            self.remove_parts(call, &source, &state, done.revision).await.map_err(|error| {
+                let message = format!("the removal has begun, so repeat it; its last step failed: {}", error.message);
+                Error { message, ..error }.with_effect(Effect::Partial)
+            })
         })
+    }
+
+    /// Removes parts of a source for one turn, after the change at `newest`.
+    async fn remove_parts(
+        &self,
+        call: Call,
+        source: &SourceName,
+        state: &SourceState,
+        mut newest: Revision,
+    ) -> Result<RemovalProgress, Error> {
+        let mut rows = 0;
+        let end = call.deadline.min(monotonic() + TURN);
+        loop {
+            let step = self.next_removal(call, newest, state).await?;
+            let (outcome, done) = self.change_source(call, source, step).await?;
+            let report = outcome.map_err(|refusal| unexpected(source, &refusal))?;
+            newest = done.revision;
+            rows += report.rows;
+            if report.finished || monotonic() >= end {
+                let zookie = self.changed(call.store, &done)?;
+                return Ok(RemovalProgress { done: report.finished, rows, zookie });
+            }
+        }
     }
 
     /// The next part to remove, found in a state that includes all earlier removals.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::model::{
-    RelationName, RowName, RowVersion, SourceFindings, TimestampMs, Tuple, TypeName, UpdateKind,
+    Effect, RelationName, RowName, RowVersion, SourceFindings, TimestampMs, Tuple, TypeName, UpdateKind,
 };
 
 use super::*;
@@ -256,6 +256,21 @@ async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much()
     let delete =
         DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None };
     assert_eq!(services.tuples.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
+}
+
+#[tokio::test]
+async fn a_removal_that_fails_after_its_first_step_has_a_partial_effect() {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::INGESTION);
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    services.sources.register_source(call(), source(), BTreeSet::from([member()])).await.expect("new");
+    // Another client is ahead at each step, so the second step finds no source.
+    let last_step = SourceChange::RemoveStep { rows: Vec::new(), others: Vec::new(), last: true };
+    for change in [SourceChange::Remove { keep: false }, last_step] {
+        node.others.lock().push_back(ChangeSource { store: call().store, source: source(), change }.into());
+    }
+    let error = services.sources.remove_source(call(), source(), false).await.expect_err("the source is gone");
+    assert_eq!((error.code, error.effect()), (ErrorCode::UnknownSource, Some(Effect::Partial)));
 }
 
 #[tokio::test]
