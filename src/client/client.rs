@@ -29,7 +29,8 @@ impl Client {
     /// Begins a client of the cluster with these nodes, which are tried in this order.
     ///
     /// An endpoint is `https://HOST:PORT` with TLS, `http://HOST:PORT` without, or `HOST:PORT`, which uses TLS if
-    /// [`ClientBuilder::certificate_authorities`] are set. A key goes to another machine without TLS only with `http://`.
+    /// [`ClientBuilder::certificate_authorities`] or a [`ClientBuilder::client_certificate`] are set. A key goes to another
+    /// machine without TLS only with `http://`.
     #[must_use]
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
@@ -138,10 +139,11 @@ impl ClientBuilder {
     }
 
     fn failover(&self) -> Result<Failover, SetupError> {
+        let prefers_tls = self.authorities.is_some() || self.identity.is_some();
         let mut nodes = Vec::new();
         for name in &self.endpoints {
             let tls = || Ok::<_, SetupError>(self.tls());
-            nodes.push((name.clone(), endpoint(name, self.key.is_some(), self.authorities.is_some(), tls)?));
+            nodes.push((name.clone(), endpoint(name, self.key.is_some(), prefers_tls, tls)?));
         }
         Failover::new(nodes, Timeout::Total(self.timeout))
     }

@@ -77,7 +77,8 @@ impl Check {
 /// Changes to relationships that take effect together, and once.
 ///
 /// A write has its own idempotency key. Sending the same value again is a retry: it returns the zookie of the first
-/// success, and changes nothing more. To make the same changes anew, build a new write.
+/// success, and changes nothing more, for as long as the cluster remembers the key: at least an hour. To make the same
+/// changes anew, build a new write.
 // Not `Clone`: copies that are extended differently would share a key.
 #[derive(Debug)]
 pub struct Write {

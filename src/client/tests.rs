@@ -214,6 +214,8 @@ async fn what_cannot_be_sent_is_refused_before_any_request() {
         Client::builder(["not an address"]),
         builder().key("a\nkey"),
         builder().store("not a name"),
+        // A certificate asks for TLS, so it is read.
+        builder().client_certificate("no certificate", "no key"),
     ] {
         assert_eq!(builder.build().unwrap_err().kind(), ErrorKind::InvalidInput);
     }
