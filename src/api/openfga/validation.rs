@@ -1,7 +1,7 @@
 //! Validation of requests before any lookup. The messages are those of OpenFGA's servers, since clients show them and
 //! tests compare them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 
 use quorate_wire::openfga::v1::ErrorCode;
@@ -25,43 +25,48 @@ pub(super) trait Validate: Sized {
 
     /// Refuses a message with an invalid value. Reports all errors at once.
     fn check(&self) -> Result<(), Status> {
-        match wrong(self) {
-            None => Ok(()),
-            Some(text) => {
-                let shown = shown(&text);
-                Err(error_codes::malformed(text, shown))
-            }
-        }
+        wrong(self).map_or(Ok(()), |(text, code)| Err(error_codes::malformed(text, code)))
     }
 }
 
-/// The errors of `message`, if there are any.
-fn wrong<M: Validate>(message: &M) -> Option<String> {
-    let fields = FieldValidator::<M> { found: RefCell::default(), of: PhantomData };
+/// The errors of `message` and their code for clients over HTTP, if there are any.
+fn wrong<M: Validate>(message: &M) -> Option<(String, ErrorCode)> {
+    let fields = FieldValidator::<M> { found: RefCell::default(), code: Cell::new(None), of: PhantomData };
     message.validate_fields(&fields);
-    let found = fields.found.into_inner();
-    (!found.is_empty()).then(|| found.join("; "))
+    fields.code.get().map(|code| (fields.found.borrow().join("; "), code))
 }
 
-/// The error code for clients over HTTP; over gRPC, it is always INVALID_ARGUMENT. Some fields have their own code, and
-/// the first error in the innermost message counts.
-fn shown(text: &str) -> ErrorCode {
-    let innermost = text.rsplit(CAUSE).next().unwrap_or_default();
-    let (place, rule) = innermost.split_once(": ").unwrap_or_default();
-    let (_, field) = place.split_once('.').unwrap_or_default();
-    let is = |start: &str| rule.starts_with(start);
-    match field {
-        "Assertions" if is("value must contain no more than") => ErrorCode::AssertionsTooManyItems,
-        "Base" if is("value is required") => ErrorCode::DifferenceBaseMissingValue,
-        "Subtract" if is("value is required") => ErrorCode::SubtractBaseMissingValue,
-        "Object" if is("value length must be at most") => ErrorCode::ObjectTooLong,
-        "Relation" if is("value length must be at most") => ErrorCode::RelationTooLong,
-        "PageSize" if is("value must be inside range") => ErrorCode::PageSizeInvalid,
-        "TupleKey" if is("value is required") => ErrorCode::TupleKeyValueNotSpecified,
-        "Type" if is("value does not match") => ErrorCode::TypeInvalidPattern,
-        "TypeDefinitions" if is("value must contain at least") => ErrorCode::TypeDefinitionsTooFewItems,
-        _ if field.starts_with("Relations[") && is("value does not match") => ErrorCode::RelationsInvalidPattern,
-        _ => ErrorCode::ValidationError,
+/// The kind of a rule, as far as an error code depends on it.
+#[derive(Clone, Copy)]
+enum Rule {
+    Required,
+    Pattern,
+    MaxBytes,
+    MinItems,
+    MaxItems,
+    Range,
+    /// A nested message must be valid; this is the code of its errors.
+    Nested(ErrorCode),
+    Other,
+}
+
+impl Rule {
+    /// The error code for clients over HTTP; over gRPC, it is always INVALID_ARGUMENT. Some fields have their own.
+    fn code(self, field: &str) -> ErrorCode {
+        match (field, self) {
+            (_, Self::Nested(code)) => code,
+            ("Assertions", Self::MaxItems) => ErrorCode::AssertionsTooManyItems,
+            ("Base", Self::Required) => ErrorCode::DifferenceBaseMissingValue,
+            ("Subtract", Self::Required) => ErrorCode::SubtractBaseMissingValue,
+            ("Object", Self::MaxBytes) => ErrorCode::ObjectTooLong,
+            ("Relation", Self::MaxBytes) => ErrorCode::RelationTooLong,
+            ("PageSize", Self::Range) => ErrorCode::PageSizeInvalid,
+            ("TupleKey", Self::Required) => ErrorCode::TupleKeyValueNotSpecified,
+            ("Type", Self::Pattern) => ErrorCode::TypeInvalidPattern,
+            ("TypeDefinitions", Self::MinItems) => ErrorCode::TypeDefinitionsTooFewItems,
+            (_, Self::Pattern) if field.starts_with("Relations[") => ErrorCode::RelationsInvalidPattern,
+            _ => ErrorCode::ValidationError,
+        }
     }
 }
 
@@ -156,21 +161,26 @@ fn is_blank(c: char) -> bool {
 /// Validates the fields of a message `M` by name, and collects the errors.
 pub(super) struct FieldValidator<M> {
     found: RefCell<Vec<String>>,
+    /// The code of the last invalid nested message, or else of the first error.
+    code: Cell<Option<ErrorCode>>,
     of: PhantomData<M>,
 }
 
 impl<M: Validate> FieldValidator<M> {
-    fn require(&self, holds: bool, field: &str, rule: impl FnOnce() -> String) {
+    fn require(&self, holds: bool, field: &str, kind: Rule, rule: impl FnOnce() -> String) {
         let mut found = self.found.borrow_mut();
         if !holds && found.iter().map(String::len).sum::<usize>() < MAX_BYTES {
             found.push(format!("invalid {}.{field}: {}", M::NAME, rule()));
+            if self.code.get().is_none() || matches!(kind, Rule::Nested(_)) {
+                self.code.set(Some(kind.code(field)));
+            }
         }
     }
 
     pub(super) fn text(&self, field: &str, text: &str, pattern: Pattern) {
         // The backslashes are escaped as in Go's source.
         let rule = || format!("value does not match regex pattern \"{}\"", pattern.text().replace('\\', r"\\"));
-        self.require(pattern.fits(text), field, rule);
+        self.require(pattern.fits(text), field, Rule::Pattern, rule);
     }
 
     /// Validates an optional text.
@@ -181,33 +191,33 @@ impl<M: Validate> FieldValidator<M> {
     }
 
     pub(super) fn bytes(&self, field: &str, text: &str, max: usize) {
-        self.require(text.len() <= max, field, || format!("value length must be at most {max} bytes"))
+        self.require(text.len() <= max, field, Rule::MaxBytes, || format!("value length must be at most {max} bytes"))
     }
 
     pub(super) fn bytes_between(&self, field: &str, text: &str, min: usize, max: usize) {
         let rule = || format!("value length must be between {min} and {max} bytes, inclusive");
-        self.require((min..=max).contains(&text.len()), field, rule)
+        self.require((min..=max).contains(&text.len()), field, Rule::Other, rule)
     }
 
     pub(super) fn at_least(&self, field: &str, items: usize, min: usize) {
-        self.require(items >= min, field, || format!("value must contain at least {min} item(s)"))
+        self.require(items >= min, field, Rule::MinItems, || format!("value must contain at least {min} item(s)"))
     }
 
     pub(super) fn at_most(&self, field: &str, items: usize, max: usize) {
-        self.require(items <= max, field, || format!("value must contain no more than {max} item(s)"))
+        self.require(items <= max, field, Rule::MaxItems, || format!("value must contain no more than {max} item(s)"))
     }
 
     pub(super) fn exactly(&self, field: &str, items: usize, wanted: usize) {
-        self.require(items == wanted, field, || format!("value must contain exactly {wanted} item(s)"))
+        self.require(items == wanted, field, Rule::Other, || format!("value must contain exactly {wanted} item(s)"))
     }
 
     pub(super) fn pairs(&self, field: &str, pairs: usize, max: usize) {
-        self.require(pairs <= max, field, || format!("value must contain no more than {max} pair(s)"))
+        self.require(pairs <= max, field, Rule::MaxItems, || format!("value must contain no more than {max} pair(s)"))
     }
 
     pub(super) fn page(&self, size: Option<i32>) {
         let fits = size.is_none_or(|size| (1..=MAX_PER_PAGE).contains(&size));
-        self.require(fits, "PageSize", || format!("value must be inside range [1, {MAX_PER_PAGE}]"))
+        self.require(fits, "PageSize", Rule::Range, || format!("value must be inside range [1, {MAX_PER_PAGE}]"))
     }
 
     pub(super) fn token(&self, token: &str) {
@@ -217,22 +227,23 @@ impl<M: Validate> FieldValidator<M> {
 
     /// Validates the number of a value of the enum `E`.
     pub(super) fn known<E: TryFrom<i32>>(&self, field: &str, number: i32) {
-        self.require(E::try_from(number).is_ok(), field, || "value must be one of the defined enum values".to_owned())
+        self.rule(field, E::try_from(number).is_ok(), "value must be one of the defined enum values")
     }
 
     pub(super) fn rule(&self, field: &str, holds: bool, rule: &'static str) {
-        self.require(holds, field, || rule.to_owned())
+        self.require(holds, field, Rule::Other, || rule.to_owned())
     }
 
     /// Validates an optional message.
     pub(super) fn inner<I: Validate>(&self, field: &str, inner: Option<&I>) {
-        if let Some(cause) = inner.and_then(wrong) {
-            self.require(false, field, || format!("embedded message failed validation {CAUSE} {cause}"));
+        if let Some((cause, code)) = inner.and_then(wrong) {
+            let rule = || format!("embedded message failed validation {CAUSE} {cause}");
+            self.require(false, field, Rule::Nested(code), rule);
         }
     }
 
     pub(super) fn required<I: Validate>(&self, field: &str, inner: Option<&I>) {
-        self.rule(field, inner.is_some(), "value is required");
+        self.require(inner.is_some(), field, Rule::Required, || "value is required".to_owned());
         self.inner(field, inner);
     }
 
@@ -251,7 +262,7 @@ macro_rules! well_formed {
 
             fn validate_fields(&self, fields: &$crate::openfga::validation::FieldValidator<Self>) {
                 let $it = self;
-let $fields = fields;
+                let $fields = fields;
                 $rules
             }
         })*

@@ -80,7 +80,7 @@ impl Condition {
             .or_else(|_| compile(true, false))
             .or_else(|_| compile(false, true))
             .or_else(|_| compile(false, false));
-        made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error.message, &words)))
+        made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error, text, &words)))
     }
 
     fn compile_with(text: &str, words: &[Word<'_>], columns: &[Column], typing: Typing) -> Result<Self, CompileError> {
@@ -221,13 +221,14 @@ fn list_of(kind: ElementKind) -> ParameterType {
 }
 
 /// Adds what to write instead, if a condition looks like SQL.
-fn explain(message: &str, words: &[Word<'_>]) -> String {
+fn explain(error: &CompileError, text: &str, words: &[Word<'_>]) -> String {
     const SQL: [&str; 5] = ["and", "or", "not", "is", "like"];
     let is_sql = |(_, word): &Word<'_>| SQL.iter().any(|sql| word.eq_ignore_ascii_case(sql));
-    if words.iter().any(is_sql) || message.contains("character '='") {
-        return format!("{message}; a condition is not SQL: write ==, &&, || and !, and name == null");
+    let rest = error.offset.and_then(|at| text.get(at..)).unwrap_or_default();
+    if words.iter().any(is_sql) || (rest.starts_with('=') && !rest.starts_with("==")) {
+        return format!("{error}; a condition is not SQL: write ==, &&, || and !, and name == null");
     }
-    message.to_owned()
+    error.to_string()
 }
 
 /// The text of `quoted` with a plain name of the same length for each one between backquotes, and the columns with these
