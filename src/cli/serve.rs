@@ -11,6 +11,7 @@ use super::file_permissions;
 use super::output::print_line;
 use crate::config::{LogFormat, NodeOverrides};
 use crate::node::Shutdown;
+use crate::raft::DiskFault;
 use crate::{node, telemetry};
 
 const EXAMPLES: &str = "\
@@ -22,9 +23,6 @@ Examples:
 Flags take precedence over variables, variables over the file, and the file over defaults.
 The node prints `ready client=ADDR peer=ADDR [gateway=ADDR] state=waiting|member` when it accepts requests.
 A new node waits until `quorate cluster init` or `quorate cluster join` makes it a member.";
-
-/// How the system says that a file belongs to somebody else.
-const DENIED: &str = "Permission denied";
 
 /// The time a process has to end by itself when it must end. Then it is ended.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -88,16 +86,16 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         telemetry::finish_log();
         std::thread::spawn(end_after_grace);
         let failure = Failure::new(error.to_string());
-        let advice = if failure.message().contains(DENIED) { file_permissions::advice(&data_dir) } else { None };
-        match advice.or_else(|| failure.message().contains(DAMAGED).then(|| damage_advice(&data_dir))) {
+        let advice = error.disk_fault().and_then(|fault| match fault {
+            DiskFault::Denied => file_permissions::advice(&data_dir),
+            DiskFault::Damaged => Some(damage_advice(&data_dir)),
+        });
+        match advice {
             Some(advice) => failure.hint(advice),
             None => failure,
         }
     })
 }
-
-/// How every message about a damaged file of a node says so, and what the runbook has its readers look for.
-const DAMAGED: &str = " is damaged";
 
 fn damage_advice(data_dir: &std::path::Path) -> String {
     format!(

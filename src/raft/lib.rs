@@ -106,7 +106,7 @@ pub use recovery::{
     previous_clusters, restore,
 };
 pub use replica::Replica;
-pub use replica_error::ReplicaError;
+pub use replica_error::{DiskFault, ReplicaError};
 pub use replica_options::{NodeIdentity, ReplicaOptions};
 pub use snapshot::{SnapshotError, SnapshotProgress};
 pub use sources::{

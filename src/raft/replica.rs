@@ -407,7 +407,7 @@ impl Replica {
     }
 
     /// Waits until the replica fails, and returns the reason. A replica that was shut down has not failed.
-    pub async fn failed(&self) -> Option<String> {
+    pub async fn failed(&self) -> Option<ReplicaError> {
         // These metrics change with the leader and end with the replica. The full metrics change with each entry, and
         // would wake this task as often.
         let mut changes = self.leader.clone();
@@ -416,12 +416,12 @@ impl Replica {
             if let Err(fatal) = self.metrics().running_state {
                 return match fatal {
                     openraft::errors::Fatal::Stopped => None,
-                    other => Some(cause_of(&other)),
+                    other => Some(ReplicaError::Stopped(cause_of(&other))),
                 };
             }
             // A clean stop is reported before the metrics end; an end without a report means a panic.
             if !lives {
-                return Some("the replica stopped unexpectedly".into());
+                return Some(ReplicaError::Stopped("the replica stopped unexpectedly".into()));
             }
         }
     }

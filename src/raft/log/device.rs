@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::ControlFlow;
 
+use crate::DiskFault;
 use crate::codec::CodecError;
 
 /// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
@@ -121,8 +122,24 @@ pub enum LogError {
     Thread(io::Error),
 }
 
+impl LogError {
+    /// What is wrong with the files of the log, if that is the cause.
+    pub(crate) fn disk_fault(&self) -> Option<DiskFault> {
+        match self {
+            Self::Engine(error) if is_damage(error) => Some(DiskFault::Damaged),
+            Self::Engine(error) => DiskFault::in_text(error.as_ref()),
+            Self::Device(error) | Self::Thread(error) => DiskFault::of_io(error),
+            Self::Record { .. } | Self::Lost { .. } | Self::Hole { .. } => Some(DiskFault::Damaged),
+        }
+    }
+}
+
+/// Whether an error of the engine means damage: a file that it names and that is not there does, too.
+fn is_damage(error: &rocksdb::Error) -> bool {
+    error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file")
+}
+
 /// What an error of the engine means for the log.
 fn engine_problem(error: &rocksdb::Error) -> String {
-    let is_damage = error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file");
-    if is_damage { format!("the log is damaged: {error}") } else { format!("log database: {error}") }
+    if is_damage(error) { format!("the log is damaged: {error}") } else { format!("log database: {error}") }
 }

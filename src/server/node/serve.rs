@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_api::{ApiServices, RequestLimits};
 use quorate_audit::{AuditLog, AuditOptions};
-use quorate_raft::{Connections, PeerServer};
+use quorate_raft::{Connections, PeerServer, ReplicaError};
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::{ServiceLimits, Services};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin::{Admin, own_status};
 use super::identity::DataDir;
-use super::lifecycle::{MembershipState, Node};
+use super::lifecycle::{LifecycleError, MembershipState, Node};
 use super::listeners::BoundListeners;
 use super::raft_runtime::RaftRuntime;
 use super::secrets::{ReloadSignal, Secrets};
@@ -87,7 +87,10 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     peer_services.report_with(move || {
         reporter.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node)))
     });
-    node.resume().await.map_err(|error| ServeError::Start(error.to_string()))?;
+    node.resume().await.map_err(|error| match error {
+        LifecycleError::Identity(error) => ServeError::DataDir(error),
+        LifecycleError::Replica(error) => ServeError::Replica(error),
+    })?;
 
     let stop_peers = CancellationToken::new();
     let (peers, listeners, announcement) = bound.start(&secrets, raft)?;
@@ -154,7 +157,7 @@ async fn hand_over(node: &Node) {
 }
 
 /// Waits for a fault of the replica; for ever if the node is not a member, or if its replica stops on request.
-async fn faulted(node: &Node) -> String {
+async fn faulted(node: &Node) -> ReplicaError {
     match node.membership().await.replica.failed().await {
         Some(reason) => reason,
         None => std::future::pending().await,

@@ -1,6 +1,10 @@
 //! Why a node does not serve.
 
+use std::error::Error;
 use std::net::SocketAddr;
+use std::{io, iter};
+
+use quorate_raft::{DiskFault, ReplicaError};
 
 use super::identity::IdentityError;
 use super::secrets::SecretsError;
@@ -16,7 +20,7 @@ pub enum ServeError {
     Secrets(#[from] SecretsError),
     /// The audit log cannot be opened.
     #[error("the audit log cannot be opened ({0}): see audit.file and audit.endpoint")]
-    Audit(std::io::Error),
+    Audit(io::Error),
     /// An address is in use, or does not belong to this machine.
     #[error("cannot listen on {address} for {purpose}: {source}")]
     Listen {
@@ -25,15 +29,35 @@ pub enum ServeError {
         /// The purpose of the listener.
         purpose: &'static str,
         /// The cause.
-        source: std::io::Error,
+        source: io::Error,
     },
     /// The replica did not start.
+    #[error(transparent)]
+    Replica(ReplicaError),
+    /// Another part of the node did not start.
     #[error("{0}")]
     Start(String),
     /// The replica stopped by itself, after a disk fault or a bug.
     #[error("the node stops, because it can no longer work safely: {0}")]
-    Faulted(String),
+    Faulted(ReplicaError),
     /// A listener failed.
     #[error("the {0} server ended: {1}")]
     Server(&'static str, String),
+}
+
+impl ServeError {
+    /// What is wrong with the node's files, if that is the cause.
+    #[must_use]
+    pub fn disk_fault(&self) -> Option<DiskFault> {
+        let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        match self {
+            Self::Replica(error) | Self::Faulted(error) => error.disk_fault(),
+            Self::DataDir(IdentityError::Damaged { .. }) => Some(DiskFault::Damaged),
+            Self::Audit(error) => is_denied(error).then_some(DiskFault::Denied),
+            _ => iter::successors(self.source(), |&cause| cause.source())
+                .filter_map(|cause| cause.downcast_ref::<io::Error>())
+                .any(is_denied)
+                .then_some(DiskFault::Denied),
+        }
+    }
 }
