@@ -5,5 +5,5 @@ pub mod cli;
 
 use quorate::{
     api, caveat, clock, config, consistency, engine, model, node, raft, schema, security, service, store, telemetry,
+    text_encoding, text_format, validation, wire,
 };
-use quorate::{text_encoding, text_format, validation, wire};

@@ -14,14 +14,13 @@ use tonic::body::Body;
 use crate::audit::{Recorder, caller, with_token};
 use crate::call_info::CallInfo;
 use crate::headers::needed_scope;
-use crate::key_binding;
 use crate::methods::{CallKind, Method};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::{Quotas, RequestPermit};
 use crate::request_body::{RequestBody, aborted_if_broken};
 use crate::response::keep_until_sent;
-use crate::to_status;
 use crate::write_outcome::WriteCall;
+use crate::{key_binding, to_status};
 
 /// Accepts a request only if its key has the scope for the call, and neither that key nor all keys together exceed
 /// their limits.

@@ -8,8 +8,7 @@ pub use connection_auth::proving_nodes;
 pub use key_binding::{ServedCall, served_calls};
 pub use per_key::{KeyServices, PerKey, serve_per_key};
 pub use problems::{Observer, ProblemKind, divergence, find_problems, warnings_of};
-pub use quorate_convert::to_status;
-pub use quorate_convert::{from_json_text, to_json_text};
+pub use quorate_convert::{from_json_text, to_json_text, to_status};
 pub use quotas::RequestLimits;
 pub use server::{ApiServices, Listeners, ServeError, serve};
 

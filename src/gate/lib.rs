@@ -27,7 +27,9 @@ pub use response::GRANTED;
 pub use verdict::{Grant, OriginalRequest, Verdict};
 // The public items of `quorate-edge` name these, so its users reach them here.
 pub use quorate_audit as audit;
-pub use quorate_tokens::{ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerKeys, JwtSettings, Keys, KeysError};
-pub use quorate_tokens::{IssuerAddressError, TokenFault, UnverifiedToken, verify_token};
+pub use quorate_tokens::{
+    ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerAddressError, IssuerKeys, JwtSettings, Keys, KeysError,
+    TokenFault, UnverifiedToken, verify_token,
+};
 pub use reloadable_rules::ReloadableRules;
 pub use rules::{MappingError, RuleResult, RuleWarning, RuleWarningKind, Rules, request_line};

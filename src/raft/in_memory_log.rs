@@ -17,12 +17,11 @@ use quorate_storage::store::{StateStore, StoreError};
 use tokio::sync::watch;
 
 use crate::apply::{Applier, Apply, FloorTable, RunningShadows};
-use crate::codec;
 use crate::openraft_types::{Entry, LogId};
 use crate::propose::COMMAND_BYTES;
 use crate::{
     Applied, AppliedMark, ChangeSuspensions, Command, CommandBody, FeatureLevel, Propose, ProposeError, RaiseLevel,
-    SupportedLevels,
+    SupportedLevels, codec,
 };
 
 /// The log, and the only writer of its store.

@@ -65,9 +65,9 @@ mod suspension_expiry;
 pub mod testing;
 
 pub use apply::{
-    ClusterSettings, FloorTable, PointRecord, PointTable, RunningShadows, Shadow, ShadowTable, SourceTable,
+    ClusterSettings, FloorTable, PointRecord, PointTable, RunningShadows, Shadow, ShadowTable, SourceTable, last_noted,
+    recall, timed_since,
 };
-pub use apply::{last_noted, recall, timed_since};
 pub use codec::CodecError;
 pub use commands::command::{
     ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
@@ -100,10 +100,9 @@ pub use network::{Announcement, CallError, Connections, NodeRemoval, PeerServer,
 pub use proposal::{Applied, Propose, ProposeError};
 pub use propose::Proposer;
 pub use read_index::ReadIndex;
-pub use recovery::{BackupFiles, BackupState};
 pub use recovery::{
-    BackupInfo, LostMember, PreviousCluster, RestoreError, SurvivalReport, Survivor, SurvivorError, inspect_backup,
-    previous_clusters, restore,
+    BackupFiles, BackupInfo, BackupState, LostMember, PreviousCluster, RestoreError, SurvivalReport, Survivor,
+    SurvivorError, inspect_backup, previous_clusters, restore,
 };
 pub use replica::Replica;
 pub use replica_error::{DiskFault, ReplicaError};

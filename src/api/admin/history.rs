@@ -13,8 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::authzed::{call, to_consistency, to_filter};
-use crate::headers::parse_operation;
-use crate::headers::{awaits, respond};
+use crate::headers::{awaits, parse_operation, respond};
 use crate::key_binding::binding;
 use crate::to_status;
 

@@ -4,5 +4,4 @@
 mod recorder;
 pub(super) mod summary;
 
-pub(super) use recorder::Recorder;
-pub(super) use recorder::{PeerAddress, caller, with_token};
+pub(super) use recorder::{PeerAddress, Recorder, caller, with_token};

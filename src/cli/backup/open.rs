@@ -1,10 +1,9 @@
 //! Opens a backup for questions about the past. Nothing in the folder of backups changes, and its tables are not copied:
 //! a temporary folder gives them their names.
 
-use std::fmt;
-use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use super::manifest::Manifest;
 use super::object::failed;

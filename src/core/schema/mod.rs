@@ -25,8 +25,7 @@ pub use call::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
 pub use compatibility::matters;
 pub use dependencies::{MemberRef, computable, dependencies, subject_types};
 pub use diff::{SchemaChange, diff};
-pub use enforcement_point::PointLimits;
-pub use enforcement_point::{Question, stored_for, stored_for_known};
+pub use enforcement_point::{PointLimits, Question, stored_for, stored_for_known};
 pub use error::{Position, SchemaError, SchemaErrorKind};
 pub use ir::{
     AllowedSubject, ArrowKind, Definition, DefinitionLayout, ExclusionCycle, InvalidTuples, Member, Permission,

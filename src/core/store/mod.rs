@@ -16,13 +16,10 @@ pub mod writer;
 
 pub use contextual_tuples::{Overlay, OverlayReader};
 pub use error::StoreError;
-pub use interface::Footprint;
-pub use interface::ScanOrder;
-pub use interface::StoreCatalog;
 pub use interface::{
-    ChangeRecord, CommitObserver, CommittedChange, ExpiredChanges, ExpiredPage, ExpiringTuple, KeyValueVisitor,
-    KeyValues, MetaKey, ReadView, RequestRecord, StateBatch, StateStore, StorageTier, StoreChange, SubjectRow,
-    TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of, time_of,
+    ChangeRecord, CommitObserver, CommittedChange, ExpiredChanges, ExpiredPage, ExpiringTuple, Footprint,
+    KeyValueVisitor, KeyValues, MetaKey, ReadView, RequestRecord, ScanOrder, StateBatch, StateStore, StorageTier,
+    StoreCatalog, StoreChange, SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of, time_of,
 };
 pub use memory::{MemoryBatch, MemoryStore};
 pub use memory_state::MemoryState;

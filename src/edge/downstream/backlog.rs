@@ -73,7 +73,7 @@ impl Backlog {
             && let Some((index, oldest)) = self.entries.pop_front()
         {
             self.weight -= oldest.weight();
-            self.first = self.first + 1;
+            self.first += 1;
             self.from = index;
             if let BacklogMessage::Schema(schemas) = &*oldest {
                 self.schemas = Some(Arc::clone(schemas));

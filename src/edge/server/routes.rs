@@ -21,16 +21,15 @@ use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 
-use super::EdgeListener;
 use super::fast_path::FastPath;
 use super::gateway_decider::GatewayDecider;
 use super::health::HealthService;
 use super::key_use::KeyUseService;
 use super::keys::{Keys, admit, is_grpc, presented_key};
-use super::metadata;
 use super::permissions::Permissions;
 use super::recorder::Recorder;
 use super::rule_warnings::{self, WatchedRules};
+use super::{EdgeListener, metadata};
 use crate::answer::NoAnswer;
 use crate::downstream::DownstreamService;
 use crate::edge::Edge;

@@ -23,7 +23,6 @@ mod template;
 mod toml_table;
 
 pub use rule::RuleResult;
-pub use rule_set::request_line;
-pub use rule_set::{RuleWarning, RuleWarningKind, Rules};
+pub use rule_set::{RuleWarning, RuleWarningKind, Rules, request_line};
 pub(crate) use template::{Claims, single};
 pub use toml_table::MappingError;

@@ -31,10 +31,9 @@ use super::flusher::LogCounters;
 use super::keys;
 use super::keys::Record;
 use super::rocks::RocksDevice;
-use crate::blocking;
-use crate::codec;
 use crate::entry_record::record_of;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::{blocking, codec};
 
 /// Appends of so many bytes let other tasks continue on another thread: heartbeats must not wait for the disk.
 const LARGE_APPEND: usize = 64 << 10;

@@ -4,10 +4,9 @@
 //! them may have been acknowledged, and this node would have committed them as a leader. Dropping them could lose
 //! promised writes; keeping them breaks no promise, since no client was told that they failed.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use openraft::EntryPayload;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};

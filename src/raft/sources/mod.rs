@@ -19,7 +19,6 @@ pub use keys::{SourceRows, leftovers};
 pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
 pub(super) use row::{put_qualifiers, take_qualifiers};
 pub use state::{
-    OwnedRelation, Phase, ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress, SourceState, find_source,
-    sources, tombstones,
+    OwnedRelation, Phase, ReconcileReason, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceState,
+    SourceSummary, find_source, sources, tombstones,
 };
-pub use state::{SourceHealth, SourceSummary};

@@ -14,12 +14,10 @@ mod warnings;
 
 pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
-pub use metrics::ShadowDifferences;
-pub use metrics::StoreCalls;
 pub use metrics::{
     CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, IngestLabels,
     IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels, PointMetrics,
-    PositionLabels, RefusalLabels, RoleLabels, ShadowLabels, SourceMetrics, seconds,
+    PositionLabels, RefusalLabels, RoleLabels, ShadowDifferences, ShadowLabels, SourceMetrics, StoreCalls, seconds,
 };
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};
 pub use warnings::{Warning, WarningKind};

@@ -90,9 +90,7 @@ impl<'a> SubjectChecks<'a> {
         }
         outcome
     }
-}
 
-impl<'a> SubjectChecks<'a> {
     /// Like [`SubjectChecks::decide`], with an explanation. The search for the explanation gets a full budget of its own.
     pub(super) fn explain(
         &mut self,

@@ -14,8 +14,7 @@ use smallvec::SmallVec;
 
 use super::memo::SubjectMemo;
 use super::node::Node;
-use super::reader::first_held;
-use super::reader::{Reader, TupleEdge};
+use super::reader::{Reader, TupleEdge, first_held};
 use super::reverse_scan::REVERSE_SCAN_THRESHOLD;
 use crate::engine::CheckError;
 use crate::engine::plan::{Arrow, Body, Edge, RelationPlan};

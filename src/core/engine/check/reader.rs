@@ -4,19 +4,15 @@
 //! Every tuple looked up or visited is counted against the budget. A tuple that its relation does not admit, or that
 //! has expired, is ignored; for any other, the verdict on its caveat is reported. Knows nothing of earlier results.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use foldhash::HashMap;
-use foldhash::{HashSet, HashSetExt};
+use foldhash::{HashMap, HashSet, HashSetExt};
 
-use super::memo::Subject;
-use super::memo::SubjectMemo;
+use super::memo::{Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx};
 use super::qualifiers::QualifierEvaluator;
-use super::reverse_scan::REVERSE_SCAN_THRESHOLD;
-use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, ReverseScans};
+use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, REVERSE_SCAN_THRESHOLD, ReverseScans};
 use crate::engine::CheckError;
 use crate::engine::budget::Meter;
 use crate::engine::explanation::{TupleProof, Verdict};

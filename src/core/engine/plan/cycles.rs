@@ -3,8 +3,7 @@
 //! Whether a check of such a member has an answer depends on where the evaluation begins, and so on earlier results. So
 //! each check of these members must begin without any.
 
-use super::compiled_schema::{Expr, Member};
-use super::compiled_schema::{each_reference, expr_references};
+use super::compiled_schema::{Expr, Member, each_reference, expr_references};
 use super::ids::MemberId;
 use super::reach_set::ReachSet;
 use super::reachability::follow;

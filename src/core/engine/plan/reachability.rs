@@ -6,8 +6,7 @@
 //! left side of an exclusion. So a member outside it is false in every state of the tuples, on either side of an
 //! exclusion. Also finds the members that lead to an operator other than union, and those that lead to a call or a wildcard.
 
-use super::compiled_schema::each_reference;
-use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan};
+use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan, each_reference};
 use super::ids::{MemberId, SubjectKind};
 use super::reach_set::ReachSet;
 
