@@ -106,6 +106,35 @@ pub enum CommandBody {
     ChangeSuspensions(ChangeSuspensions),
 }
 
+/// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
+macro_rules! bodies_from {
+    ($($variant:ident($command:ty),)*) => {
+        $(impl From<$command> for CommandBody {
+            fn from(command: $command) -> Self {
+                Self::$variant(command)
+            }
+        })*
+    };
+}
+
+bodies_from! {
+    ChangeCounter(ChangeCounter),
+    ChangePoints(ChangePoints),
+    ChangeReleases(ChangeReleases),
+    ChangeSource(ChangeSource),
+    ChangeSuspensions(ChangeSuspensions),
+    CreateStore(CreateStore),
+    DeleteStore(DeleteStore),
+    Ingest(Ingest),
+    Modelled(OpenfgaChange),
+    RaiseLevel(RaiseLevel),
+    SetFloors(SetFloors),
+    SetShadow(SetShadow),
+    UndoTuples(UndoTuples),
+    WriteSchema(WriteSchema),
+    WriteTuples(WriteTuples),
+}
+
 impl CommandBody {
     /// The store whose content this changes.
     #[must_use]

@@ -56,12 +56,6 @@ pub struct UndoTuples {
     pub write: WriteTuples,
 }
 
-impl From<UndoTuples> for CommandBody {
-    fn from(undo: UndoTuples) -> Self {
-        Self::UndoTuples(undo)
-    }
-}
-
 impl Proposal for UndoTuples {
     type Effect = ();
     type Refusal = WriteRefusal;

@@ -4,7 +4,7 @@
 use quorate_core::model::{ModelUlid, Revision, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
+use crate::{CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
 
 /// A change to a store whose language has models. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,12 +154,6 @@ pub enum OpenfgaRefusal {
     },
     /// Another model has the id.
     ModelExists,
-}
-
-impl From<OpenfgaChange> for CommandBody {
-    fn from(change: OpenfgaChange) -> Self {
-        Self::Modelled(change)
-    }
 }
 
 /// For all changes except the creation of a store, which has the outcomes of [`CreateStore`].

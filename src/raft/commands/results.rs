@@ -98,12 +98,6 @@ pub enum WriteRefusal {
     },
 }
 
-impl From<WriteTuples> for CommandBody {
-    fn from(write: WriteTuples) -> Self {
-        Self::WriteTuples(write)
-    }
-}
-
 impl Proposal for WriteTuples {
     type Effect = ();
     type Refusal = WriteRefusal;
@@ -220,12 +214,6 @@ pub enum SchemaRefusal {
     },
 }
 
-impl From<WriteSchema> for CommandBody {
-    fn from(write: WriteSchema) -> Self {
-        Self::WriteSchema(write)
-    }
-}
-
 impl Proposal for WriteSchema {
     type Effect = ();
     type Refusal = SchemaRefusal;
@@ -257,12 +245,6 @@ pub enum CounterRefusal {
         /// The limit.
         limit: u64,
     },
-}
-
-impl From<ChangeCounter> for CommandBody {
-    fn from(change: ChangeCounter) -> Self {
-        Self::ChangeCounter(change)
-    }
 }
 
 impl Proposal for ChangeCounter {
@@ -297,12 +279,6 @@ pub enum FloorRefusal {
     },
 }
 
-impl From<SetFloors> for CommandBody {
-    fn from(set: SetFloors) -> Self {
-        Self::SetFloors(set)
-    }
-}
-
 impl Proposal for SetFloors {
     type Effect = ();
     type Refusal = FloorRefusal;
@@ -331,12 +307,6 @@ pub enum CreateStoreRefusal {
     },
 }
 
-impl From<CreateStore> for CommandBody {
-    fn from(create: CreateStore) -> Self {
-        Self::CreateStore(create)
-    }
-}
-
 impl Proposal for CreateStore {
     /// The number of the store.
     type Effect = StoreId;
@@ -351,12 +321,6 @@ impl Proposal for CreateStore {
             }
             _ => None,
         }
-    }
-}
-
-impl From<DeleteStore> for CommandBody {
-    fn from(delete: DeleteStore) -> Self {
-        Self::DeleteStore(delete)
     }
 }
 
@@ -379,12 +343,6 @@ pub enum RaiseRefusal {
     },
     /// A member is not among those that were asked.
     MembersChanged,
-}
-
-impl From<RaiseLevel> for CommandBody {
-    fn from(raise: RaiseLevel) -> Self {
-        Self::RaiseLevel(raise)
-    }
 }
 
 impl Proposal for RaiseLevel {

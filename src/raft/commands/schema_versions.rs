@@ -6,7 +6,7 @@ use quorate_core::model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
+use crate::{FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
 
 /// A change to the versions of a store's schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,12 +125,6 @@ pub enum ReleaseRefusal {
     },
 }
 
-impl From<ChangeReleases> for CommandBody {
-    fn from(change: ChangeReleases) -> Self {
-        Self::ChangeReleases(change)
-    }
-}
-
 impl Proposal for ChangeReleases {
     /// The id of the kept version, if the change keeps one.
     type Effect = Option<SchemaVersionId>;
@@ -189,12 +183,6 @@ pub enum ShadowRefusal {
         /// The limit.
         limit: u64,
     },
-}
-
-impl From<SetShadow> for CommandBody {
-    fn from(set: SetShadow) -> Self {
-        Self::SetShadow(set)
-    }
 }
 
 impl Proposal for SetShadow {

@@ -8,7 +8,7 @@ use quorate_core::model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, Outcome, Proposal, Refusal};
+use crate::{Outcome, Proposal, Refusal};
 
 /// A change to the suspensions of some subjects, all or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,12 +63,6 @@ impl ChangeSuspensions {
 pub struct TooManySuspensions {
     /// The limit.
     pub limit: u64,
-}
-
-impl From<ChangeSuspensions> for CommandBody {
-    fn from(change: ChangeSuspensions) -> Self {
-        Self::ChangeSuspensions(change)
-    }
 }
 
 impl Proposal for ChangeSuspensions {

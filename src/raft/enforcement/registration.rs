@@ -3,7 +3,7 @@
 use quorate_core::model::{PointName, Revision, StoreId, TypeEnforcementMode, TypeName};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, FeatureLevel, Outcome, Proposal, Refusal};
+use crate::{FeatureLevel, Outcome, Proposal, Refusal};
 
 /// A change to the enforcement points of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,12 +99,6 @@ pub enum PointRefusal {
     Taken,
     /// The leader of another term found the point silent.
     Outdated,
-}
-
-impl From<ChangePoints> for CommandBody {
-    fn from(change: ChangePoints) -> Self {
-        Self::ChangePoints(change)
-    }
 }
 
 impl Proposal for ChangePoints {

@@ -6,7 +6,7 @@ use quorate_core::model::{Revision, RowName, RowVersion, SourceName, StoreId, Tu
 use serde::{Deserialize, Serialize};
 
 use super::{ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress};
-use crate::commands::command::{CommandBody, Outcome, Refusal};
+use crate::commands::command::{Outcome, Refusal};
 use crate::commands::results::Proposal;
 
 /// New rows of a source, with the relationships that they give, and its new read position. Applied completely or not at
@@ -277,24 +277,12 @@ pub enum ChangeRefusal {
     },
 }
 
-impl From<Ingest> for CommandBody {
-    fn from(ingest: Ingest) -> Self {
-        Self::Ingest(ingest)
-    }
-}
-
 impl Proposal for Ingest {
     type Effect = SourceReport;
     type Refusal = ChangeRefusal;
 
     fn read(outcome: &Outcome) -> Option<Result<SourceReport, ChangeRefusal>> {
         read(outcome)
-    }
-}
-
-impl From<ChangeSource> for CommandBody {
-    fn from(change: ChangeSource) -> Self {
-        Self::ChangeSource(change)
     }
 }
 
