@@ -1,7 +1,7 @@
 //! `quorate recover`: creates a new cluster from a remaining node of an old one. By default, it only shows the node's
 //! data and what it would do; it acts only if the old cluster is named.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -81,15 +81,20 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             "node {} is now the only member of cluster {:016x}",
             founded.node_id, founded.lineage
         ))?;
-        if let Some(advice) = file_permissions::advice(&args.data_dir) {
-            note(advice);
-        }
-        note(
-            "start it. On every other machine, move the data folder away, and join the node with an empty one: `quorate \
-             cluster join`",
-        );
+        note_next_steps(&args.data_dir);
     }
     Ok(Exit::Done)
+}
+
+/// Says what is left to do once the node in `data_dir` is the only member of a new cluster.
+pub(super) fn note_next_steps(data_dir: &Path) {
+    if let Some(advice) = file_permissions::advice(data_dir) {
+        note(advice);
+    }
+    note(
+        "start it. On every other machine, move the data folder away, and join the node with an empty one: `quorate \
+         cluster join`",
+    );
 }
 
 fn summary(report: &SurvivalReport) -> String {

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::backup::{Access, Repository};
 use super::failure::{Exit, Failure};
-use super::file_permissions;
-use super::output::{note, print_line, progress};
+use super::output::{print_line, progress};
+use super::recover::note_next_steps;
 use crate::node::Restoration;
 
 const EXAMPLES: &str = "\
@@ -68,13 +68,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
             "node {} is the only member of cluster {:016x}, with all data of cluster {:016x} at index {}",
             founded.node_id, founded.lineage, old.lineage, old.revision
         ))?;
-        if let Some(advice) = file_permissions::advice(&args.data_dir) {
-            note(advice);
-        }
-        note(
-            "start it. On every other machine, move the data folder away, and join the node with an empty one: `quorate \
-             cluster join`",
-        );
+        note_next_steps(&args.data_dir);
     }
     Ok(Exit::Done)
 }
