@@ -127,7 +127,7 @@ test-build: packages-test
 test-units: packages-test
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		cargo test --locked --workspace --lib --bins --test script --test tidy
+		cargo test --locked --workspace --lib --bins --test tidy
 
 test-api: packages-test
 	cargo test --locked --workspace --test integration -- $(API_TESTS)

@@ -568,7 +568,7 @@ fn message_kinds(golden: &mut Golden) {
 struct Bytes(Vec<u8>);
 
 #[test]
-fn what_the_version_before_feature_levels_wrote_is_read_and_written_the_same() {
+fn records_and_messages_keep_their_bytes() {
     let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
     let lines = lines.filter_map(|line| line.split_once(' ')).collect();
     let mut golden = Golden { lines, wrong: Vec::new() };

@@ -66,7 +66,10 @@ async fn files_are_for_everybody_and_answers_for_whoever_has_a_key() {
     assert_eq!(status, StatusCode::FORBIDDEN);
     let (status, _, body) = ask(&console, Method::POST, overview, &[BEARER]).await;
     let text = String::from_utf8(body).expect("JSON");
-    assert!(status == StatusCode::OK && text.contains("\"failure\":\"silent\""), "{status}: {text}");
+    assert!(
+        status == StatusCode::OK && text.contains("\"failure\":\"a:1 cannot be reached: silent\""),
+        "{status}: {text}"
+    );
 }
 
 #[tokio::test]
