@@ -198,17 +198,19 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
     });
     let (_, trace) = http(&gateway, &docs, "/v1/permissions/check", &question);
     assert!(trace.contains("#member at ") && trace.contains("; not shown to this key"), "{trace}");
-    assert!(!trace.contains("member@user:tom") && !trace.contains("quorateExplanation"), "{trace}");
+    assert!(!trace.contains("member@user:tom") && !trace.contains("quorate.v1.Explanation"), "{trace}");
     let answer = ureq::post(format!("http://{gateway}/v1/permissions/check"))
         .header("authorization", format!("Bearer {docs}"))
         .header("content-type", "application/json")
-        .header("grpc-metadata-x-quorate-proof", "typed")
+        .header("grpc-metadata-x-quorate-proof", "json")
         .send(question.to_string());
     let typed = answer.expect("it answers").body_mut().read_to_string().expect("text");
     let typed: Value = serde_json::from_str(&typed).expect("JSON");
-    let group = &typed["debugTrace"]["quorateExplanation"]["root"]["steps"][0]["proof"]["steps"][0]["proof"];
+    let carrier = &typed["debugTrace"]["check"];
+    let explanation: Value = serde_json::from_str(carrier["source"].as_str().expect("a text")).expect("JSON");
+    let group = &explanation["root"]["steps"][0]["proof"]["steps"][0]["proof"];
     assert_eq!((&group["verdict"], &group["redacted"]), (&json!("VERDICT_TRUE"), &json!(true)), "{typed}");
-    assert!(group["steps"] == json!([]) && typed["debugTrace"]["check"].is_null(), "{typed}");
+    assert!(group["steps"] == json!([]) && carrier["subProblems"].is_null(), "{typed}");
     for words in ["subject suspend TYPE:a --reason test", "subject resume TYPE:a", "relationship log TYPE:a"] {
         let allowed = with(&docs, &words.replace("TYPE", "document")).await;
         let refused = with(&docs, &words.replace("TYPE", "payment")).await;

@@ -1,13 +1,18 @@
 //! Who gets a proof: the form that the request asks for, and the binding of its key. Nodes and edges hand out every
 //! proof through a [`ProofRecipient`].
 //!
-//! The typed form has no call of its own. It takes the place of the trace in the calls that have one, so scopes,
-//! bindings, floors, quotas and the audit log cannot differ between the forms.
+//! The typed forms have no call of their own. They take the place of the trace in the calls that have one, so scopes,
+//! bindings, floors, quotas and the audit log cannot differ between the forms. Those messages are SpiceDB's, and get no field
+//! of ours: an explanation is the `source` of a trace's only step, whose `trace_operation_id` names the encoding.
 
+use std::sync::LazyLock;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
-use prost_types::Any;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, SerializeOptions};
 use quorate_core::model::KeyBinding;
-use quorate_wire::authzed::v1::DebugInformation;
+use quorate_wire::authzed::v1::{CheckDebugTrace, DebugInformation};
 use quorate_wire::quorate::v1::Explanation;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{IntoRequest, Request};
@@ -19,25 +24,31 @@ use super::trace::{to_trace, without_reasons};
 /// with `quorate-`.
 const FORM: &str = "x-quorate-proof";
 const TYPED: &str = "typed";
-const EXPLANATION_TYPE_URL: &str = "type.googleapis.com/quorate.v1.Explanation";
+const JSON: &str = "json";
+
+/// The values of `trace_operation_id` for the typed forms.
+const AS_PROTOBUF: &str = "quorate.v1.Explanation+base64";
+const AS_JSON: &str = "quorate.v1.Explanation+json";
 
 /// The form in which a request with tracing gets its proofs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProofForm {
     /// A trace of SpiceDB's protocol.
     Trace,
-    /// A `quorate.v1.Explanation`.
+    /// A `quorate.v1.Explanation`, as protobuf in Base64.
     Typed,
+    /// A `quorate.v1.Explanation`, as JSON: for clients without protobuf, such as the console.
+    Json,
 }
 
 impl ProofForm {
     /// The form that a request with this metadata asks for.
     #[must_use]
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
-        if metadata.get(FORM).is_some_and(|form| form.as_bytes() == TYPED.as_bytes()) {
-            Self::Typed
-        } else {
-            Self::Trace
+        match metadata.get(FORM).and_then(|form| form.to_str().ok()) {
+            Some(TYPED) => Self::Typed,
+            Some(JSON) => Self::Json,
+            Some(_) | None => Self::Trace,
         }
     }
 
@@ -45,9 +56,12 @@ impl ProofForm {
     #[must_use]
     pub fn request<T>(self, request: impl IntoRequest<T>) -> Request<T> {
         let mut request = request.into_request();
-        if self == Self::Typed {
-            request.metadata_mut().insert(FORM, MetadataValue::from_static(TYPED));
-        }
+        let form = match self {
+            Self::Trace => return request,
+            Self::Typed => TYPED,
+            Self::Json => JSON,
+        };
+        request.metadata_mut().insert(FORM, MetadataValue::from_static(form));
         request
     }
 }
@@ -55,8 +69,27 @@ impl ProofForm {
 /// The typed explanation in an answer; `None` if the server has sent a trace instead.
 #[must_use]
 pub fn typed_explanation(debug: &DebugInformation) -> Option<Explanation> {
-    let packed = debug.quorate_explanation.as_ref().filter(|packed| packed.type_url == EXPLANATION_TYPE_URL)?;
-    Explanation::decode(packed.value.as_slice()).ok()
+    let step = debug.check.as_ref().filter(|step| step.trace_operation_id == AS_PROTOBUF)?;
+    Explanation::decode(STANDARD.decode(&step.source).ok()?.as_slice()).ok()
+}
+
+/// The JSON of an explanation, as the gateway spells messages; `None` for a value that JSON cannot express.
+fn to_json(explanation: &Explanation) -> Option<String> {
+    static DESCRIPTOR: LazyLock<MessageDescriptor> = LazyLock::new(|| {
+        let pool = DescriptorPool::decode(quorate_wire::FILE_DESCRIPTOR_SET).expect("the build made the descriptors");
+        pool.get_message_by_name("quorate.v1.Explanation").expect("it is in proof.proto")
+    });
+    let mut message = DynamicMessage::new(DESCRIPTOR.clone());
+    message.transcode_from(explanation).ok()?;
+    let mut text = Vec::new();
+    let options = SerializeOptions::new().skip_default_fields(false);
+    message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options).ok()?;
+    String::from_utf8(text).ok()
+}
+
+/// The step that carries an encoded explanation.
+fn carrier(encoding: &str, source: String) -> CheckDebugTrace {
+    CheckDebugTrace { trace_operation_id: encoding.to_owned(), source, ..CheckDebugTrace::default() }
 }
 
 /// The client that proofs are for.
@@ -73,18 +106,15 @@ impl ProofRecipient<'_> {
     #[must_use]
     pub fn debug_information(self, mut explanation: Explanation, schema_used: String) -> DebugInformation {
         redact(&mut explanation, self.binding);
-        match self.form {
-            ProofForm::Trace => {
-                DebugInformation { check: to_trace(&explanation), schema_used, quorate_explanation: None }
-            }
-            ProofForm::Typed => {
-                let packed = Any { type_url: EXPLANATION_TYPE_URL.to_owned(), value: explanation.encode_to_vec() };
-                DebugInformation { check: None, schema_used, quorate_explanation: Some(packed) }
-            }
-        }
+        let check = match self.form {
+            ProofForm::Trace => to_trace(&explanation),
+            ProofForm::Typed => Some(carrier(AS_PROTOBUF, STANDARD.encode(explanation.encode_to_vec()))),
+            ProofForm::Json => to_json(&explanation).map(|json| carrier(AS_JSON, json)),
+        };
+        DebugInformation { check, schema_used }
     }
 
-    /// The form in which an edge asks a node for this client: only the typed one can be redacted.
+    /// The form in which an edge asks a node for this client: only [`ProofForm::Typed`] can be redacted.
     #[must_use]
     pub fn upstream_form(self) -> ProofForm {
         if self.binding.types().is_some() { ProofForm::Typed } else { self.form }
@@ -99,7 +129,7 @@ impl ProofRecipient<'_> {
         }
         match typed_explanation(&debug) {
             Some(explanation) => self.debug_information(explanation, debug.schema_used),
-            None => DebugInformation { check: debug.check.map(without_reasons), quorate_explanation: None, ..debug },
+            None => DebugInformation { check: debug.check.map(without_reasons), ..debug },
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Explanations of the engine, in both forms, for keys with and without a binding, from a node and through an edge.
+//! Explanations of the engine, in all forms, for keys with and without a binding, from a node and through an edge.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use quorate_wire::authzed::v1::check_debug_trace::{PermissionType, Permissionshi
 
 use super::*;
 
-const FORMS: [ProofForm; 2] = [ProofForm::Trace, ProofForm::Typed];
+const FORMS: [ProofForm; 3] = [ProofForm::Trace, ProofForm::Typed, ProofForm::Json];
 
 /// The object and the relation of `type:id#relation`.
 fn userset(text: &str) -> (ObjectRef, RelationName) {
@@ -91,12 +91,15 @@ fn sources(trace: &wire::CheckDebugTrace) -> Vec<String> {
     std::iter::once(trace.source.clone()).chain(below(trace).iter().flat_map(sources)).collect()
 }
 
-/// The sources that a key with this binding gets. Asserts that neither form has the word `secret`, and that an edge
+/// The sources that a key with this binding gets. Asserts that no form has the word `secret`, and that an edge
 /// answers as a node does.
 fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
     let explanation = whole(root);
     let unbound = KeyBinding::default();
-    let has_secret = |debug: &wire::DebugInformation| debug.encode_to_vec().windows(6).any(|part| part == b"secret");
+    let has_secret = |debug: &wire::DebugInformation| {
+        let decoded = typed_explanation(debug).map(|explanation| explanation.encode_to_vec()).unwrap_or_default();
+        [debug.encode_to_vec(), decoded].concat().windows(6).any(|part| part == b"secret")
+    };
     for form in FORMS {
         let from_node = served(&explanation, binding, form);
         assert!(has_secret(&served(&explanation, &unbound, form)) && !has_secret(&from_node), "{from_node:?}");
@@ -117,7 +120,7 @@ fn a_trace_says_what_it_rests_on_and_when_that_was_written() {
     let banned = Step { exclusions: 1, ..step(None, Some(proof("document:a#banned", Verdict::True, Vec::new()))) };
     let root = proof("document:a#view", Verdict::False, vec![step(None, Some(viewer)), banned]);
     let information = served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::default(), ProofForm::Trace);
-    assert_eq!((information.schema_used.as_str(), &information.quorate_explanation), ("definition user {}", &None));
+    assert_eq!((information.schema_used.as_str(), typed_explanation(&information)), ("definition user {}", None));
     let root = information.check.expect("given");
     assert_eq!((root.result(), root.permission_type()), (Permissionship::NoPermission, PermissionType::Permission));
     assert_eq!(root.duration, Some(prost_types::Duration { seconds: 1, nanos: 500_000_000 }));
@@ -161,6 +164,7 @@ fn the_deepest_proof_can_be_decoded_whatever_its_context_holds() {
         }
         let explanation = whole(root);
         assert!(typed_explanation(&served(&explanation, &KeyBinding::default(), ProofForm::Typed)).is_some());
+        assert!(served(&explanation, &KeyBinding::default(), ProofForm::Json).check.is_some(), "{levels}");
         let debug_trace = Some(served(&explanation, &KeyBinding::default(), ProofForm::Trace));
         let item = wire::CheckBulkPermissionsResponseItem { debug_trace, ..Default::default() };
         let response = wire::check_bulk_permissions_pair::Response::Item(item);

@@ -10,10 +10,13 @@ const RESULTS = { CAVEAT_RESULT_TRUE: "true", CAVEAT_RESULT_FALSE: "false", CAVE
 const REDACTED = "not shown to this key";
 
 /** The header with which a request for a trace gets an explanation instead. */
-export const TYPED_PROOF = { "grpc-metadata-x-quorate-proof": "typed" };
+export const TYPED_PROOF = { "grpc-metadata-x-quorate-proof": "json" };
 
 /** The explanation in the answer to a check. */
-export const explanationOf = (answer) => answer?.debugTrace?.quorateExplanation;
+export function explanationOf(answer) {
+  const carrier = answer?.debugTrace?.check;
+  return carrier?.traceOperationId === "quorate.v1.Explanation+json" ? JSON.parse(carrier.source) : undefined;
+}
 
 /** The result of a proof: yes, no, or open. */
 const outcome = (proof) => OUTCOMES[proof.verdict] ?? "open";
