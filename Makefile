@@ -260,7 +260,7 @@ chaos-mutants: packages-chaos
 chaos-release: packages-chaos
 	cargo build --locked --release --workspace
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name release \
-		--seconds 3600 --clients 2 --writers 48 --expect release $(CHAOS)
+		--seconds 3600 --clients 2 --writers 72 --expect release $(CHAOS)
 
 ## soak: half an hour of mixed load on the release binary, with few restarts; memory and open files must level off
 soak: packages-chaos
