@@ -1,10 +1,10 @@
 """What a write costs with the trail of changes, beside one without: two clusters of three voters, of which one has `audit.changes` on
 every node, get the same load in turns. The cost is the processor time of all three nodes for a write, the copying included.
 
-The program exits with 1 if a write with the trail costs over 1.1 times as much, or if a trail has fallen behind. It takes about two
-minutes.
+The program exits with 1 if a write with the trail costs over 1.1 times as much, or if a trail has fallen behind. It takes about five
+minutes: single rounds differ by more than the trail costs, so a verdict needs many.
 
-Usage: trail.py QUORATE [--rounds 15] [--clients 32] [--items 1]. Standard library only.
+Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1]. Standard library only.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def measure(cluster: Voters, arguments: argparse.Namespace, is_first: bool = Fal
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate")
-    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--rounds", type=int, default=45)
     parser.add_argument("--clients", type=int, default=32)
     parser.add_argument("--items", type=int, default=1, help="relationships in a write")
     arguments = parser.parse_args()
