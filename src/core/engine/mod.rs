@@ -12,8 +12,8 @@ mod expanded_tree;
 mod explanation;
 mod lookup;
 mod plan;
-#[cfg(test)]
-mod reference_evaluator;
+#[cfg(any(test, feature = "testing"))]
+pub mod reference_evaluator;
 mod suspension;
 #[cfg(test)]
 mod testbed;

@@ -21,25 +21,27 @@ use crate::schema::{
 };
 
 /// An object and one of its members.
-pub(super) type ObjectMember = (ObjectRef, RelationName);
+pub type ObjectMember = (ObjectRef, RelationName);
 
 /// A spot, and whether its set is used for excluding.
 type Role = (ObjectMember, bool);
 
 /// Whether a tuple counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum TupleVerdict {
+pub enum TupleVerdict {
+    /// It counts.
     Yes,
+    /// It exists, but its caveat is false.
     No,
     /// It depends on these parameters; [`FAILED`] is among them if its caveat fails.
     Open(BTreeSet<String>),
 }
 
 /// Says whether a call holds for an object and a subject; `None` if that is unknown.
-pub(super) type Calls<'a> = &'a dyn Fn(&Call, &ObjectRef, &SubjectRef) -> Option<TupleVerdict>;
+pub type Calls<'a> = &'a dyn Fn(&Call, &ObjectRef, &SubjectRef) -> Option<TupleVerdict>;
 
 /// Stands for a failed caveat among the names that a value depends on.
-pub(super) const FAILED: &str = "!";
+pub const FAILED: &str = "!";
 
 /// How certainly a subject is in a set; it is out if it is not listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,16 +56,19 @@ type Names = BTreeMap<(Role, SubjectRef), BTreeSet<String>>;
 
 /// What the reference says of one question.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Truth {
+pub enum Truth {
+    /// The subject has the member.
     True,
+    /// It does not.
     False,
     /// It depends on these names.
     Open(BTreeSet<String>),
+    /// The answer would follow from its own opposite.
     Undefined,
 }
 
 /// Every answer over one schema and one set of tuples.
-pub(super) struct ReferenceEvaluator {
+pub struct ReferenceEvaluator {
     least: Sets,
     greatest: Sets,
     names: Names,
@@ -76,7 +81,7 @@ impl ReferenceEvaluator {
     ///
     /// `strange` has the tuples that the schema does not accept, if any: none of these grants anything, but each still
     /// excludes. So each spot then has two sets, one for granting and one for excluding.
-    pub(super) fn new(
+    pub fn new(
         schema: &Schema,
         tuples: &[(TupleKey, TupleVerdict)],
         universe: &BTreeSet<ObjectRef>,
@@ -99,7 +104,8 @@ impl ReferenceEvaluator {
         }
     }
 
-    pub(super) fn truth(&self, spot: &ObjectMember, subject: &SubjectRef) -> Truth {
+    /// Whether `subject` has the member of the object.
+    pub fn truth(&self, spot: &ObjectMember, subject: &SubjectRef) -> Truth {
         let place = (spot.clone(), false);
         match (value(&self.least, &place, subject), value(&self.greatest, &place, subject)) {
             (Some(Value::In), Some(Value::In)) => Truth::True,
@@ -112,7 +118,7 @@ impl ReferenceEvaluator {
     }
 
     /// Whether no exclusion that `spot` depends on, however remotely, is in a cycle with its right side.
-    pub(super) fn stratified(&self, spot: &ObjectMember) -> bool {
+    pub fn stratified(&self, spot: &ObjectMember) -> bool {
         !self.unstratified.contains(&(spot.clone(), false))
     }
 }
