@@ -28,7 +28,8 @@ struct Confined {
     places: &'static [&'static str],
 }
 
-const CONFINED: [Confined; 2] = [
+const CONFINED: [Confined; 3] = [
+    Confined { name: "batsat", places: &["src/prover/circuit.rs"] },
     Confined { name: "bincode", places: &["src/raft/codec.rs", "src/storage/store/codec.rs"] },
     Confined { name: "krafka", places: &["src/connect/kafka/broker.rs"] },
 ];

@@ -1,0 +1,67 @@
+//! The four answers to a question about all data.
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{CaveatName, ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TypeName};
+
+/// The answer to "does whoever has this also have that, whatever is stored?".
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// Yes: for complete contexts, subjects that are not suspended, and checks that end without an error.
+    Proved,
+    /// No, and the engine has confirmed it.
+    Example(Box<Example>),
+    /// There is no proof, and no example was found among the small worlds. Values are only tried from the constants.
+    NoExample {
+        /// How many objects of each type these worlds have.
+        objects_per_type: usize,
+    },
+    /// There is neither a proof nor an example.
+    NotJudged(Reason),
+}
+
+/// Why a question was not judged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reason {
+    /// The answer depends on this member, which can stand on the right side of one of its own exclusions.
+    ExcludesItself {
+        /// The type that has the member.
+        object_type: TypeName,
+        /// The member.
+        name: RelationName,
+    },
+    /// The answer depends on this caveat, whose expression or parameters differ between the schemas.
+    ChangedCaveat(CaveatName),
+    /// The steps ran out, or nobody waits for the answer any more.
+    OutOfBudget,
+}
+
+/// A check and the relationships under which it has the first thing and lacks the second.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Example {
+    /// The object that is asked about.
+    pub resource: ObjectRef,
+    /// Who asks. A userset only if no object would do.
+    pub subject: SubjectRef,
+    /// All that is stored, values of attributes included, from the resource outwards. They are the fewest among the worlds
+    /// that were searched; if the steps ran out meanwhile, the fewest that were found.
+    pub relationships: Vec<Tuple>,
+    /// The context of the check. A relationship's caveat has all its values stored with it.
+    pub context: CaveatContext,
+    /// Whether the subject is a userset that no relation accepts, and the question is proved for all objects and all other
+    /// usersets. A userset has itself, so `document:d#edit` gains `view` when `view = owner` becomes `view = edit`, even if
+    /// `edit = owner`. Only comparisons ask about such usersets.
+    pub is_only_for_unaccepted_usersets: bool,
+}
+
+impl Example {
+    /// The expiration of each relationship that needs one: 2100-01-01T00:00:00Z.
+    pub const EXPIRATION: TimestampMs = TimestampMs(4_102_444_800_000);
+}
+
+impl Verdict {
+    /// Whether it is [`Verdict::Proved`].
+    #[must_use]
+    pub fn is_proved(&self) -> bool {
+        *self == Self::Proved
+    }
+}
