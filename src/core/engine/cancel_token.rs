@@ -23,6 +23,16 @@ impl CancelToken {
         Self(Some(CancelState { until: deadline, gone: Arc::default() }))
     }
 
+    /// The same caller, for half of the time that it has left: for work that must leave time for other work.
+    #[must_use]
+    pub fn half(&self) -> Self {
+        let now = Instant::now();
+        Self(self.0.as_ref().map(|wait| CancelState {
+            until: now + wait.until.saturating_duration_since(now) / 2,
+            gone: Arc::clone(&wait.gone),
+        }))
+    }
+
     /// Stops waiting.
     pub fn leave(&self) {
         if let Some(wait) = &self.0 {

@@ -74,8 +74,8 @@ impl SchemaError {
     }
 }
 
-/// Counts lines here and not while parsing, so that only a refused text pays for it, once.
-fn position(text: &str, offset: usize) -> Position {
+/// Counts lines here and not while parsing, so that only a text with errors or warnings pays for it.
+pub(super) fn position(text: &str, offset: usize) -> Position {
     let before = text.get(..offset).unwrap_or(text);
     let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
     let line = before.bytes().filter(|byte| *byte == b'\n').count() + 1;

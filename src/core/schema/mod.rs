@@ -13,6 +13,7 @@ mod enforcement_point;
 mod error;
 #[cfg(test)]
 mod fuzz;
+mod implication;
 mod ir;
 pub mod openfga;
 mod reflect;
@@ -27,6 +28,7 @@ pub use dependencies::{MemberRef, computable, dependencies, subject_types};
 pub use diff::{SchemaChange, diff};
 pub use enforcement_point::{PointLimits, Question, stored_for, stored_for_known};
 pub use error::{Position, SchemaError, SchemaErrorKind};
+pub use implication::Implication;
 pub use ir::{
     AllowedSubject, ArrowKind, Definition, DefinitionLayout, ExclusionCycle, InvalidTuples, Member, Permission,
     Relation, Rewrite, Schema, SchemaLayout, TypeRestriction, WildcardSubjects,
@@ -34,7 +36,7 @@ pub use ir::{
 pub use reflect::{
     CaveatShape, DefinitionShape, ParameterShape, PermissionShape, Reflection, ReflectionFilter, RelationShape, reflect,
 };
-pub use warnings::SchemaWarning;
+pub use warnings::{MAX_WARNINGS, SchemaPart, SchemaWarning};
 
 use crate::model::Language;
 

@@ -98,6 +98,29 @@ pub(super) fn find_faults(schema: &Schema, report: &mut dyn FnMut(SchemaViolatio
     }
 }
 
+/// Checks expressions that are no part of a valid schema by the rules for its permissions.
+pub(super) struct ExpressionRules<'a> {
+    schema: &'a Schema,
+    wildcards: BTreeMap<RelationRef<'a>, RelationRef<'a>>,
+    attributes: AttributeIndex<'a>,
+}
+
+impl<'a> ExpressionRules<'a> {
+    pub(super) fn of(schema: &'a Schema) -> Self {
+        Self { schema, wildcards: wildcard_reach(schema), attributes: AttributeIndex::of(schema) }
+    }
+
+    /// Says what is wrong with a leaf of an expression about `definition`.
+    pub(super) fn check(&self, definition: &Definition, leaf: &Rewrite) -> Result<(), String> {
+        // Only the details of a finding name the permission.
+        let unnamed = RelationName::new("expression").expect("a constant");
+        match leaf_fault(&self.wildcards, definition, &unnamed, leaf) {
+            Some(finding) => Err(finding.message),
+            None => check_attributes(self.schema, &self.attributes, definition, leaf),
+        }
+    }
+}
+
 /// Says what is wrong with the way in which a leaf reads attributes.
 fn check_attributes(
     schema: &Schema,
@@ -117,7 +140,9 @@ fn check_attributes(
     match types.find(|of| schema.attribute(of.as_str(), target.as_str()).is_some()) {
         None => Ok(()),
         Some(of) => Err(format!(
-            "an arrow leads to `{target}`, an attribute of `{of}`: define a permission there that reads it, and use that"
+            "an arrow leads to `{target}`, an attribute of `{of}`: if it is that of whoever asks, intersect `{tupleset}` with \
+             what reads `subject.{target}`; otherwise define a permission there that reads it and names who may have it, \
+             and use that"
         )),
     }
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use super::validate::SchemaViolation;
 use super::{AllowedSubject, Definition, Member, Position, Relation, Rewrite, Schema};
-use crate::model::RelationName;
+use crate::model::{Language, RelationName, TypeName};
 
 /// The maximum number of warnings about one schema.
-const MAX_WARNINGS: usize = 100;
+pub const MAX_WARNINGS: usize = 100;
 /// The maximum number of types that a warning names.
 const SHOWN_TYPES: usize = 5;
+/// The maximum number of characters of an expression in a warning.
+const SHOWN_CHARS: usize = 400;
 
 /// A part of a valid schema that is probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +20,29 @@ pub struct SchemaWarning {
     pub start: Position,
     /// What is odd, and what to do about it.
     pub message: String,
+}
+
+/// A relation or permission, or a part of its expression. Each language finds it in its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SchemaPart<'a> {
+    /// The type.
+    pub definition: &'a TypeName,
+    /// The relation or permission.
+    pub member: &'a RelationName,
+    /// An index into [`Rewrite::leaves`]; `None` for the member as a whole.
+    pub leaf: Option<usize>,
+}
+
+/// The warning about a permission whose text has `-` or `&` beside `+` without parentheses.
+pub(super) fn mixed_operators(definition: &TypeName, name: &RelationName, rewrite: &Rewrite) -> String {
+    let mut read = rewrite.to_text(Language::Spicedb);
+    if let Some((end, _)) = read.char_indices().nth(SHOWN_CHARS) {
+        read.replace_range(end.., "…");
+    }
+    format!(
+        "`{definition}#{name}` is read as `{read}`, since `+` binds more tightly than `&` and `-`; add parentheses to say \
+         what is meant"
+    )
 }
 
 /// Finds the parts of permissions that are probably mistakes.
@@ -147,6 +172,35 @@ mod tests {
         );
         for meant in ["doctor + ward->view", "doctor + team", "ward"] {
             assert_eq!(found(meant), [], "{meant}");
+        }
+    }
+
+    #[test]
+    fn a_plus_beside_another_operator_needs_parentheses() {
+        let found = |expression: &str| {
+            warnings(&format!(
+                "permission view = {expression}\nrelation aaa: user\nrelation bbb: user\nrelation ccc: user"
+            ))
+        };
+        for (expression, column, read) in [
+            ("aaa + bbb & ccc", 29, "(aaa + bbb) & ccc"),
+            ("aaa & bbb + ccc", 23, "aaa & (bbb + ccc)"),
+            ("aaa - bbb + ccc", 23, "aaa - (bbb + ccc)"),
+            ("aaa + bbb - ccc", 29, "(aaa + bbb) - ccc"),
+            ("(aaa + bbb) - ccc - aaa + bbb", 37, "((aaa + bbb) - ccc) - (aaa + bbb)"),
+            ("aaa + (bbb & (ccc) + aaa & bbb)", 30, "aaa + (bbb & (ccc + aaa) & bbb)"),
+        ] {
+            let found = found(expression);
+            let begins = format!("`doc#view` is read as `{read}`,");
+            assert!(
+                matches!(&found[..], [(5, at, message)] if *at == column && message.starts_with(&begins)),
+                "{found:?}"
+            );
+        }
+        for clear in
+            ["(aaa + bbb) & ccc", "aaa + (bbb - ccc)", "aaa - (bbb + ccc)", "aaa & bbb - ccc", "aaa + bbb + ccc"]
+        {
+            assert_eq!(found(clear), [], "{clear}");
         }
     }
 

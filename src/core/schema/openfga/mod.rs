@@ -7,6 +7,7 @@
 mod compile;
 mod cycles;
 mod error;
+mod implication;
 mod json;
 mod model;
 mod modules;
@@ -21,6 +22,7 @@ mod write_dsl;
 mod write_json;
 
 pub use error::{ModelError, Unwritable};
+pub use implication::implications;
 pub use model::Model;
 pub use modules::ModuleFile;
 

@@ -1,6 +1,8 @@
 //! An OpenFGA model: what its text and its JSON have in common, with positions.
 
 use crate::caveat::ParameterType;
+use crate::schema::error::position;
+use crate::schema::{Position, SchemaPart};
 
 /// An authorization model. Only its syntax is checked.
 #[derive(Debug, Clone)]
@@ -112,7 +114,31 @@ pub(super) fn is_json(text: &str) -> bool {
     text.trim_start().starts_with('{')
 }
 
+impl Model {
+    /// Where a part of the model's schema begins, with the file of its module if the model has modules.
+    #[must_use]
+    pub fn position(
+        &self,
+        SchemaPart { definition, member, leaf }: SchemaPart<'_>,
+    ) -> Option<(Option<&str>, Position)> {
+        let of = self.types.iter().find(|it| it.name.value == definition.as_str())?;
+        let relation = of.relations.iter().find(|it| it.name.value == member.as_str())?;
+        let file = self.files.get(relation.name.place.file)?;
+        let start = leaf.and_then(|leaf| Some(relation.userset.leaves().get(leaf)?.start()));
+        Some((file.name.as_deref(), position(&file.text, start.unwrap_or(relation.name.place.start))))
+    }
+}
+
 impl Userset {
+    /// The offset at which it begins in its file.
+    pub(super) fn start(&self) -> usize {
+        match self {
+            Self::This(place) | Self::Union(_, place) | Self::Intersection(_, place) => place.start,
+            Self::Computed(name) | Self::From { target: name, .. } => name.place.start,
+            Self::Difference(base, _) => base.start(),
+        }
+    }
+
     /// The parts that name something, from left to right.
     pub(super) fn leaves(&self) -> Vec<&Self> {
         let mut leaves = Vec::new();

@@ -86,6 +86,22 @@ pub(super) fn parse(text: &str, file: usize) -> Result<Parsed, SchemaError> {
     }
 }
 
+/// Reads `A => B` from byte `start` to the end of `text`.
+pub(super) fn parse_sides(text: &str, start: usize) -> Result<[Userset; 2], SchemaError> {
+    let mut reader = Reader { cursor: TextCursor::new(text, text, 0), module: None };
+    reader.cursor.at = start;
+    let premise = reader.side()?;
+    if !reader.cursor.rest().starts_with("=>") {
+        return Err(reader.cursor.unexpected("`or`, `and`, `but not` or `=>`"));
+    }
+    reader.cursor.at += "=>".len();
+    let conclusion = reader.side()?;
+    if !reader.cursor.rest().is_empty() {
+        return Err(reader.cursor.unexpected("`or`, `and`, `but not` or the end of the text"));
+    }
+    Ok([premise, conclusion])
+}
+
 impl ParsedType {
     fn has_relations(&self) -> bool {
         !self.definition.relations.is_empty()
@@ -192,6 +208,17 @@ impl Reader<'_> {
         let module = self.module.clone().filter(|_| extends);
         let origin = Origin { module, file: None };
         Ok(Relation { name, userset, restrictions: definition.restrictions, origin })
+    }
+
+    /// One side of an implication, with the space around it.
+    fn side(&mut self) -> Result<Userset, SchemaError> {
+        self.cursor.space();
+        if self.cursor.rest().starts_with('[') {
+            return Err(self.cursor.unexpected("the name of a relation"));
+        }
+        let side = self.operation(&mut Definition { restrictions: Vec::new(), depth: 0 }, false)?;
+        self.cursor.space();
+        Ok(side)
     }
 
     /// Refuses what follows a relation on its line.

@@ -74,6 +74,8 @@ pub(super) enum MemberBody {
         /// `permission name: type | type = …`; types need not exist.
         annotation: Option<Vec<String>>,
         expr: Expr,
+        /// The offset of a `-` or `&` that stands beside a `+` without parentheses.
+        mixed: Option<usize>,
     },
 }
 

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use super::annotations::{Annotations, incomplete_annotations};
 use super::ast::{Block, CaveatNode, Expr, File, MemberBody, MemberNode, ParameterNode, Statement, StatementKind};
 use super::features::Feature;
-use super::parser::parse_text;
+use super::parser::{parse_implication, parse_text};
 use super::partials::Partials;
 use crate::caveat::{Caveat, CompileError, ParameterType, ValueType};
 use crate::model::{CaveatName, RelationName, TypeName, limits};
-use crate::schema::error::quoted;
-use crate::schema::validate::{MAX_PATTERNS_BYTES, SchemaViolation, find_faults};
-use crate::schema::warnings::{SchemaWarning, doubtful_parts};
+use crate::schema::error::{position, quoted};
+use crate::schema::validate::{ExpressionRules, MAX_PATTERNS_BYTES, SchemaViolation, find_faults};
+use crate::schema::warnings::{MAX_WARNINGS, SchemaPart, SchemaWarning, doubtful_parts, mixed_operators};
 use crate::schema::{
-    AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Member, Permission, Relation, Rewrite, Schema,
-    SchemaError,
+    AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Implication, Member, Permission, Position,
+    Relation, Rewrite, Schema, SchemaError, implication,
 };
 
 /// Reads and validates a schema text. A text without definitions is a valid, empty schema.
@@ -56,16 +56,54 @@ pub fn parse_without_validation(text: &str) -> Result<Schema, SchemaError> {
 /// The warnings about `schema`, which was read from `text`, in the order of the text.
 #[must_use]
 pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
-    let found = doubtful_parts(schema);
-    // A schema keeps no positions, so only one with warnings is compiled again.
-    let Some(Ok((compiler, _))) = (!found.is_empty()).then(|| compile(text)) else { return Vec::new() };
-    let located = found.into_iter().map(|fault| {
-        let start = SchemaError::type_check(text, compiler.place_of(&fault).start, "").start;
-        SchemaWarning { start, message: fault.message }
-    });
-    let mut warnings: Vec<SchemaWarning> = located.collect();
-    warnings.sort_by_key(|warning| warning.start);
-    warnings
+    // A schema keeps no positions, so the text is compiled again.
+    let Ok((compiler, _)) = compile(text) else { return Vec::new() };
+    let doubtful = doubtful_parts(schema).into_iter().map(|fault| (compiler.place_of(&fault).start, fault.message));
+    let mut found: Vec<(usize, String)> = doubtful.collect();
+    // The permission of a partial has one place, however many definitions use it.
+    let mut seen = BTreeSet::new();
+    for (definition, members) in &compiler.places {
+        for (name, SourcePositions { mixed, .. }) in members {
+            if let Some(offset) = *mixed
+                && let Some(Member::Permission(permission)) = schema.member(definition.as_str(), name.as_str())
+                && found.len() < MAX_WARNINGS
+                && seen.insert(offset)
+            {
+                found.push((offset, mixed_operators(definition, name, &permission.rewrite)));
+            }
+        }
+    }
+    found.sort_by_key(|(offset, _)| *offset);
+    found.into_iter().map(|(offset, message)| SchemaWarning { start: position(text, offset), message }).collect()
+}
+
+/// Where each of `parts` begins in `text`, a valid schema. Each part costs a pass over the text.
+#[must_use]
+pub fn positions(text: &str, parts: &[SchemaPart<'_>]) -> Vec<Position> {
+    let Some(Ok((compiler, _))) = (!parts.is_empty()).then(|| compile(text)) else { return Vec::new() };
+    parts.iter().map(|part| position(text, compiler.place_of_part(*part).start)).collect()
+}
+
+/// Reads each of `claims` as an implication about `schema`, which was read from `text`. An error has its position in the claim.
+#[must_use]
+pub fn implications(text: &str, schema: &Schema, claims: &[&str]) -> Vec<Result<Implication, SchemaError>> {
+    // Only the text has the keywords, and the order of a caveat's parameters.
+    let surroundings =
+        parse_text(text).and_then(|file| Ok((file.features, parameters(&split(text, file.statements)?.1))));
+    let rules = ExpressionRules::of(schema);
+    let read = |claim: &&str| {
+        let (features, parameters) = surroundings.as_ref().map_err(SchemaError::clone)?;
+        let (object_type, premise, conclusion) = parse_implication(claim, *features)?;
+        let members = &implication::definition(schema, claim, object_type.as_str())?.members;
+        let attributes = members.iter().filter(|(_, member)| member.attribute().is_some()).map(|(name, _)| name);
+        let scope = Scope { attributes: attributes.collect(), parameters };
+        let mut offsets = Vec::new();
+        let premise = lower_expression(&premise, &scope, &mut offsets);
+        let conclusion = lower_expression(&conclusion, &scope, &mut offsets);
+        let read = Implication { object_type, premise, conclusion };
+        implication::check(schema, &rules, claim, &read, &offsets).map(|()| read)
+    };
+    claims.iter().map(read).collect()
 }
 
 fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
@@ -155,6 +193,8 @@ struct SourcePositions {
     whole: Range<usize>,
     /// The offsets of the allowed subjects, or of the expression's leaves from left to right.
     parts: Vec<usize>,
+    /// The offset of a `-` or `&` that stands beside a `+` without parentheses.
+    mixed: Option<usize>,
 }
 
 struct Compiler<'a> {
@@ -191,7 +231,9 @@ impl Compiler<'_> {
                 self.annotations.insert((name.clone(), member_name.value.clone()), types.clone());
             }
             outline.members.push((member_name.value.clone(), comment.clone()));
-            places.insert(member_name.value.clone(), SourcePositions { whole: member_name.place.clone(), parts });
+            let mixed = if let MemberBody::Permission { mixed, .. } = body { *mixed } else { None };
+            places
+                .insert(member_name.value.clone(), SourcePositions { whole: member_name.place.clone(), parts, mixed });
         }
         self.places.insert(name.clone(), places);
         self.schema.outline.definitions.insert(name.clone(), outline);
@@ -247,9 +289,13 @@ impl Compiler<'_> {
     }
 
     fn place_of(&self, fault: &SchemaViolation) -> Range<usize> {
-        let places = self.places.get(&fault.definition).and_then(|members| members.get(&fault.member));
-        let Some(SourcePositions { whole, parts }) = places else { return 0..0 };
-        match fault.part.and_then(|part| parts.get(part)) {
+        self.place_of_part(SchemaPart { definition: &fault.definition, member: &fault.member, leaf: fault.part })
+    }
+
+    fn place_of_part(&self, SchemaPart { definition, member, leaf }: SchemaPart<'_>) -> Range<usize> {
+        let places = self.places.get(definition).and_then(|members| members.get(member));
+        let Some(SourcePositions { whole, parts, mixed: _ }) = places else { return 0..0 };
+        match leaf.and_then(|part| parts.get(part)) {
             Some(start) => *start..whole.end.max(*start),
             None => whole.clone(),
         }
@@ -271,7 +317,7 @@ fn lower(body: &MemberBody, scope: &Scope<'_>) -> (Member, Vec<usize>) {
             Member::Relation(Relation::of(allowed))
         }
         MemberBody::Attribute(attribute) => Member::Relation(Relation::of_attribute(*attribute)),
-        MemberBody::Permission { annotation: _, expr } => {
+        MemberBody::Permission { annotation: _, expr, mixed: _ } => {
             let rewrite = lower_expression(expr, scope, &mut parts);
             Member::Permission(Permission::computed(rewrite))
         }

@@ -177,6 +177,11 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// A lexer for a text that is no schema, but has the keywords of one.
+    pub(super) fn with_features(text: &'a str, features: Features) -> Self {
+        Self { features, ..Self::new(text) }
+    }
+
     /// Enables `feature`: from the next token on, its words are keywords.
     pub(super) fn enable(&mut self, feature: Feature) {
         self.features.enable(feature);

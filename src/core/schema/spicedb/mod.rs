@@ -15,6 +15,6 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
-pub use compile::{parse, parse_without_validation, warnings};
+pub use compile::{implications, parse, parse_without_validation, positions, warnings};
 pub use imports::{ImportError, Imported, compile_imports};
 pub use portable::{PortabilityError, portable};

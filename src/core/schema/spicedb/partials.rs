@@ -134,6 +134,8 @@ fn weight(member: &MemberNode) -> usize {
     match &member.body {
         MemberBody::Relation(allowed) => 1 + allowed.len(),
         MemberBody::Attribute(_) => 2,
-        MemberBody::Permission { annotation, expr } => 1 + expr.size() + annotation.as_ref().map_or(0, Vec::len),
+        MemberBody::Permission { annotation, expr, mixed: _ } => {
+            1 + expr.size() + annotation.as_ref().map_or(0, Vec::len)
+        }
     }
 }

@@ -108,8 +108,10 @@ impl Parser<'_> {
             _ => {
                 let attribute = self.attribute_ref()?;
                 if self.at(TokenKind::Arrow) || self.at(TokenKind::Period) {
-                    const MESSAGE: &str = "a call reads attributes of its own object and of the subject only: define a \
-                                           permission where the attribute is, and follow an arrow to that";
+                    const MESSAGE: &str = "a call reads attributes of its own object and of the subject only: write \
+                                           `subject.name` for whoever asks, as in `member & is_admin(subject.role)`; for \
+                                           another object, such as a parent, follow an arrow to a permission there that \
+                                           reads the attribute and names who may have it";
                     return Err(self.wrong(MESSAGE));
                 }
                 Ok(Argument::Attribute(attribute))

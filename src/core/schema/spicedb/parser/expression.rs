@@ -5,32 +5,69 @@
 use super::super::ast::Expr;
 use super::super::lexer::TokenKind;
 use super::{Outcome, Parser};
-use crate::model::limits;
+use crate::model::{TypeName, limits};
+use crate::schema::implication::FORM;
 use crate::schema::{ArrowKind, SchemaError};
 
 /// An expression and the height of its tree.
 pub(super) struct Parsed {
     pub(super) expr: Expr,
     depth: usize,
+    /// Whether it is a union without parentheses around it.
+    is_bare_union: bool,
+}
+
+impl Parsed {
+    fn new(expr: Expr, depth: usize) -> Self {
+        Self { expr, depth, is_bare_union: false }
+    }
 }
 
 impl Parser<'_> {
+    /// `type: A => B`, up to the end of the text.
+    pub(super) fn implication(mut self) -> Outcome<(TypeName, Expr, Expr)> {
+        let object_type = self.type_name()?;
+        if self.take(TokenKind::Colon)?.is_none() {
+            return Err(self.wrong(format!("expected `:`; {FORM}")));
+        }
+        let premise = self.expression()?.expr;
+        if !self.text[self.current.offset..].starts_with("=>") {
+            return Err(self.unexpected("`=>`"));
+        }
+        self.expect(TokenKind::Equals)?;
+        self.expect(TokenKind::Greater)?;
+        let conclusion = self.expression()?.expr;
+        self.take(TokenKind::Terminator)?;
+        self.expect(TokenKind::End)?;
+        Ok((object_type, premise, conclusion))
+    }
+
     /// `a - b - c` is `(a - b) - c`.
     pub(super) fn expression(&mut self) -> Outcome<Parsed> {
         let mut left = self.intersection()?;
         while let Some(operator) = self.take(TokenKind::Minus)? {
             let right = self.intersection()?;
             let depth = self.bounded(1 + left.depth.max(right.depth), operator.offset)?;
-            left = Parsed { expr: Expr::Exclusion(Box::new(left.expr), Box::new(right.expr)), depth };
+            self.note_mixed(&left, &right, operator.offset);
+            left = Parsed::new(Expr::Exclusion(Box::new(left.expr), Box::new(right.expr)), depth);
         }
         Ok(left)
+    }
+
+    /// Notes the operator at `offset` if only the order of binding makes a union one of its operands.
+    fn note_mixed(&mut self, left: &Parsed, right: &Parsed, offset: usize) {
+        if left.is_bare_union || right.is_bare_union {
+            self.mixed.get_or_insert(offset);
+        }
     }
 
     fn intersection(&mut self) -> Outcome<Parsed> {
         let offset = self.current.offset;
         let mut operands = vec![self.union()?];
-        while self.take(TokenKind::And)?.is_some() {
-            operands.push(self.union()?);
+        while let Some(operator) = self.take(TokenKind::And)? {
+            let right = self.union()?;
+            self.note_mixed(&operands[operands.len() - 1], &right, operator.offset);
+            operands.push(right);
         }
         self.combine(operands, offset, Expr::Intersection, |expr| {
             if let Expr::Intersection(inner) = expr { Ok(inner) } else { Err(expr) }
@@ -43,14 +80,9 @@ impl Parser<'_> {
         while self.take(TokenKind::Plus)?.is_some() {
             operands.push(self.operand()?);
         }
-        self.combine(
-            operands,
-            offset,
-            Expr::Union,
-            |expr| {
-                if let Expr::Union(inner) = expr { Ok(inner) } else { Err(expr) }
-            },
-        )
+        let is_bare_union = operands.len() > 1;
+        let dissolve = |expr| if let Expr::Union(inner) = expr { Ok(inner) } else { Err(expr) };
+        Ok(Parsed { is_bare_union, ..self.combine(operands, offset, Expr::Union, dissolve)? })
     }
 
     /// Returns a single operand unchanged. Joins several to one node, and merges operands with the same operator into
@@ -73,7 +105,7 @@ impl Parser<'_> {
                 Err(other) => flat.push(other),
             }
         }
-        Ok(Parsed { expr: build(flat), depth })
+        Ok(Parsed::new(build(flat), depth))
     }
 
     fn operand(&mut self) -> Outcome<Parsed> {
@@ -84,15 +116,15 @@ impl Parser<'_> {
             self.nesting -= 1;
             Ok(inner)
         } else if let Some(nil) = self.take(TokenKind::Nil)? {
-            Ok(Parsed { expr: Expr::Nil(nil.offset), depth: 1 })
+            Ok(Parsed::new(Expr::Nil(nil.offset), 1))
         } else if let Some(itself) = self.take(TokenKind::Itself)? {
-            Ok(Parsed { expr: Expr::Itself(itself.offset), depth: 1 })
+            Ok(Parsed::new(Expr::Itself(itself.offset), 1))
         } else if self.at(TokenKind::Identifier) {
             let expr = match self.call()? {
                 Some(call) => call,
                 None => self.name_or_arrow()?,
             };
-            Ok(Parsed { expr, depth: 1 })
+            Ok(Parsed::new(expr, 1))
         } else {
             Err(self.unexpected("a relation, a permission, `nil` or `(`"))
         }

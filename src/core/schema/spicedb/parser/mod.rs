@@ -10,7 +10,8 @@ mod statements;
 
 use std::ops::Range;
 
-use super::ast::{At, File};
+use super::ast::{At, Expr, File};
+use super::features::Features;
 use super::lexer::{Lexer, Token, TokenKind};
 use crate::model::{CaveatName, NameError, RelationName, TypeName};
 use crate::schema::SchemaError;
@@ -18,9 +19,12 @@ use crate::schema::error::quoted;
 
 /// Reads a whole schema text.
 pub(super) fn parse_text(text: &str) -> Result<File, SchemaError> {
-    let mut lexer = Lexer::new(text);
-    let current = lexer.next_token()?;
-    Parser { text, lexer, current, end: 0, nesting: 0, prefixed_annotation: None, unterminated: Vec::new() }.file()
+    Parser::new(text, Lexer::new(text))?.file()
+}
+
+/// Reads `type: A => B`, with the features of the schema that it is about.
+pub(super) fn parse_implication(text: &str, features: Features) -> Result<(TypeName, Expr, Expr), SchemaError> {
+    Parser::new(text, Lexer::with_features(text, features))?.implication()
 }
 
 struct Parser<'a> {
@@ -35,11 +39,27 @@ struct Parser<'a> {
     prefixed_annotation: Option<String>,
     /// The ends of the statements so far that nothing but a `}` closed.
     unterminated: Vec<usize>,
+    /// The offset of a `-` or `&` in the current permission that stands beside a `+` without parentheses.
+    mixed: Option<usize>,
 }
 
 type Outcome<T> = Result<T, SchemaError>;
 
 impl<'a> Parser<'a> {
+    fn new(text: &'a str, mut lexer: Lexer<'a>) -> Outcome<Self> {
+        let current = lexer.next_token()?;
+        Ok(Self {
+            text,
+            lexer,
+            current,
+            end: 0,
+            nesting: 0,
+            prefixed_annotation: None,
+            unterminated: Vec::new(),
+            mixed: None,
+        })
+    }
+
     /// The comments before the current token.
     fn comment(&mut self) -> String {
         let comments = self.lexer.take_comments();

@@ -134,6 +134,7 @@ impl Parser<'_> {
         let annotation = if self.take(TokenKind::Colon)?.is_some() { Some(self.annotation()?) } else { None };
         self.expect(TokenKind::Equals)?;
         let expr: Expr = self.expression()?.expr;
+        let mixed = self.mixed.take();
         let name = At { value: name, place: start..self.end };
         if self.at(TokenKind::LeftParen) && !self.has_attributes() {
             return Err(self.unexpected("the end of the statement, or `use attributes` before a call"));
@@ -143,7 +144,7 @@ impl Parser<'_> {
             return Err(self.wrong(format!("{found} is not an operator in a permission: write `{operator}`")));
         }
         self.statement_end()?;
-        Ok(MemberNode { name, comment, body: MemberBody::Permission { annotation, expr } })
+        Ok(MemberNode { name, comment, body: MemberBody::Permission { annotation, expr, mixed } })
     }
 
     /// The operator of this language that the current token stands for, if the token is an operator of other languages.
