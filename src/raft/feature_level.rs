@@ -72,6 +72,8 @@ impl FeatureLevel {
     pub const TIME_REPAIR: Self = Self(10);
     /// A program that supports this level tells a leader which vote it holds, whatever level its cluster has.
     pub const VOTE_REPORTS: Self = Self(10);
+    /// A model can be written on the condition that a certain one is the latest.
+    pub const MODEL_REPLACEMENTS: Self = Self(10);
 
     /// The highest level that this program implements.
     pub const NEWEST: Self = Self(10);

@@ -207,7 +207,7 @@ fn bodies() -> Vec<(&'static str, CommandBody)> {
     ]
 }
 
-fn modelled() -> [(&'static str, OpenfgaChange); 6] {
+fn modelled() -> [(&'static str, OpenfgaChange); 7] {
     let store = StoreId::new(2);
     let model = ModelUlid::new(TimestampMs(1234), 7);
     let ulid = StoreUlid::new(TimestampMs(1234), 8);
@@ -229,6 +229,10 @@ fn modelled() -> [(&'static str, OpenfgaChange); 6] {
         ("write_strictly", OpenfgaChange::WriteTuples(write.clone())),
         ("write_dated", OpenfgaChange::WriteDated { write, times: vec![Some(TimestampMs(77))] }),
         ("write_assertions", OpenfgaChange::WriteAssertions { store, model, bytes: vec![1, 2] }),
+        (
+            "replace_model",
+            OpenfgaChange::ReplaceModel { write: new.clone(), replaces: Some(Revision::new(5)), request: keyed() },
+        ),
         ("write_model_once", OpenfgaChange::WriteModelOnce { write: new, request: keyed().expect("it is one") }),
     ]
 }

@@ -82,7 +82,27 @@ impl SchemaService {
     pub fn write_schema_or_model(
         &self,
         call: Call,
+        new: WriteSchema,
+    ) -> BoxFuture<'_, Result<(WriteReceipt, Option<ModelUlid>), Error>> {
+        self.write_in_place_of(call, new, Predecessor::Any)
+    }
+
+    /// The same, but only while `active` is the version in force and none is being rolled out. With `None`, only as the first
+    /// schema of its store.
+    pub fn replace_schema(
+        &self,
+        call: Call,
+        new: WriteSchema,
+        active: Option<SchemaVersionId>,
+    ) -> BoxFuture<'_, Result<(WriteReceipt, Option<ModelUlid>), Error>> {
+        self.write_in_place_of(call, new, Predecessor::Only(active))
+    }
+
+    fn write_in_place_of(
+        &self,
+        call: Call,
         WriteSchema { text, key }: WriteSchema,
+        predecessor: Predecessor,
     ) -> BoxFuture<'_, Result<(WriteReceipt, Option<ModelUlid>), Error>> {
         Box::pin(async move {
             if text.len() > limits::SCHEMA_BYTES {
@@ -94,17 +114,23 @@ impl SchemaService {
                 move || read_written(call.language, &text)
             };
             let new = Arc::new(self.backend.pool.run(call.deadline, parse).await?);
-            if call.language == Language::Openfga {
+            if call.language == Language::Openfga && predecessor == Predecessor::Any {
                 let written = self.openfga.write_model_once(call, text, None, key).await?;
                 let openfga::ModelAnswer { value: replayed, model, zookie } = written;
                 return Ok((WriteReceipt { zookie, replayed }, Some(model)));
             }
-            let keyed = keyed(key, RepeatableWrite::Schema { text: &text });
+            let keyed = keyed(key.clone(), RepeatableWrite::Schema { text: &text });
             for attempt in 0..ATTEMPTS {
                 // This clock may be ahead of the leader's, and expire what apply does not. After a refusal by apply,
                 // the log has a new time, and apply uses no earlier one; before, it stands still while nobody writes.
                 let clock = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
-                let validated = self.validate_change(call, &new, clock).await?;
+                let validated = self.validate_change(call, &new, clock, predecessor).await?;
+                if call.language == Language::Openfga {
+                    match self.openfga.replace_model(call, text.clone(), key.clone(), validated).await? {
+                        Some((receipt, model)) => return Ok((receipt, Some(model))),
+                        None => continue,
+                    }
+                }
                 let mut guards = Vec::new();
                 let change = |validated: ValidSchemaChange| {
                     guards = validated.guards;
@@ -145,6 +171,7 @@ impl SchemaService {
         call: Call,
         new: &Arc<Schema>,
         clock: ExpirationClock,
+        predecessor: Predecessor,
     ) -> Result<Precheck<ValidSchemaChange>, Error> {
         // Only the latest schema determines which relationships can exist; with an older one, guards would be missing.
         let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
@@ -163,8 +190,15 @@ impl SchemaService {
             if let Some((rollout, _)) = read_context.rollout() {
                 return Ok(Precheck::Refused(under_way(rollout.version)));
             }
-            let current = read_context.active_schema()?;
             let view = &read_context.view;
+            // Apply refuses the change unless this view's schema is still in force, so what holds here holds there.
+            if let Predecessor::Only(expected) = predecessor {
+                let active = view.metadata().schema()?.map(|stored| stored.id());
+                if active != expected {
+                    return Ok(Precheck::Refused(superseded(expected, active)));
+                }
+            }
+            let current = read_context.active_schema()?;
             if call.language == Language::Openfga {
                 // A model ignores the relationships that it does not accept, so they cannot prevent it.
                 let replaces = read_context.validation_revision(current.revision);
@@ -215,6 +249,27 @@ impl SchemaService {
             }
         })
     }
+}
+
+/// The schema that a change may replace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Predecessor {
+    /// Whichever is in force.
+    Any,
+    /// This version; `None` if there must be no schema yet.
+    Only(Option<SchemaVersionId>),
+}
+
+/// The error if another version than the expected one is in force.
+fn superseded(expected: Option<SchemaVersionId>, active: Option<SchemaVersionId>) -> Error {
+    let named = |version: Option<SchemaVersionId>| version.map_or_else(|| "none".to_owned(), |id| id.to_string());
+    let message = format!(
+        "the schema was not changed: the active version is {}, but this write expects {}; compare with the active schema \
+         again",
+        named(active),
+        named(expected)
+    );
+    Error::new(ErrorCode::PreconditionFailed, message)
 }
 
 /// The time that expirations are compared with.
@@ -352,6 +407,28 @@ mod tests {
         assert!(plan.obstacles[0].reason.contains("`org/user`"), "{plan:?}");
         node.raise(FeatureLevel::PREFIXED_ANNOTATIONS);
         services.schemas.write_schema(call(), TEXT.to_owned()).await.expect("valid");
+    }
+
+    #[tokio::test]
+    async fn a_replacement_fails_once_another_schema_came_first() {
+        let (node, services) = TestNode::start();
+        let active = async || services.versions.schema_versions(call(), None, 1).await.expect("there").versions[0].id;
+        let replace = async |text: &str, key: &str, version| {
+            let new = WriteSchema { text: text.to_owned(), key: IdempotencyKey::new(key).ok() };
+            let written = services.schemas.replace_schema(call(), new, version).await;
+            written.map(|(receipt, _)| receipt.replayed).map_err(|error| error.code)
+        };
+        assert_eq!(replace(SCHEMA, "first", None).await, Ok(false));
+        assert_eq!(replace(SCHEMA, "first", None).await, Ok(true), "a repetition gets the first answer");
+        assert_eq!(replace(SCHEMA, "second", None).await, Err(ErrorCode::PreconditionFailed));
+
+        // The other change gets into the log between the validation and the proposal.
+        let seen = active().await;
+        let other = format!("{SCHEMA} definition folder {{ relation parent: user }}");
+        node.others.lock().push_back(schema_change(&node, &other));
+        assert_eq!(replace(SCHEMA, "third", Some(seen)).await, Err(ErrorCode::PreconditionFailed));
+        assert_eq!(services.schemas.read_schema(call()).await.expect("written").text.as_ref(), other);
+        assert_eq!(replace(SCHEMA, "third", Some(active().await)).await, Ok(false));
     }
 
     #[tokio::test]

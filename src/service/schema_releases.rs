@@ -13,7 +13,7 @@ use quorate_raft::{ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, 
 
 use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
-use crate::schema::{ExpirationClock, ValidSchemaChange, under_way, would_orphan};
+use crate::schema::{ExpirationClock, Predecessor, ValidSchemaChange, under_way, would_orphan};
 use crate::schema_text::{read_written, to_stored, unreadable_at};
 use crate::{Call, SchemaService, VersionService, WriteReceipt, WriteSchema};
 
@@ -138,7 +138,7 @@ impl ReleaseService {
                 // As in `write_schema_or_model`.
                 let clock = if attempt == 0 { ExpirationClock::OwnClock } else { ExpirationClock::LogTime };
                 let ValidSchemaChange { replaces, guards, at, expired_by } =
-                    match self.schemas.validate_change(call, &new, clock).await? {
+                    match self.schemas.validate_change(call, &new, clock, Predecessor::Any).await? {
                         Precheck::Valid(validated) => validated,
                         Precheck::Refused(error) => return Err(error),
                     };

@@ -15,6 +15,23 @@ use crate::to_status;
 
 type Answer<T> = Result<Response<T>, Status>;
 
+pub(super) async fn replace(
+    services: &Services,
+    request: Request<wire::ReplaceSchemaRequest>,
+) -> Answer<wire::ReplaceSchemaResponse> {
+    let call = call(services, &request).await?;
+    let key = idempotency_key(request.metadata())?;
+    let awaits = awaits(request.metadata())?;
+    let wire::ReplaceSchemaRequest { schema, replaces } = request.into_inner();
+    let active = if replaces.is_empty() { None } else { Some(to_version(&replaces)?) };
+    let new = WriteSchema { text: schema, key };
+    note_what(|| summary::schema(&new.text, new.key.as_ref()));
+    let (written, model) = services.schemas.replace_schema(call, new, active).await.map_err(to_status)?;
+    let model = model.map(|id| id.to_string()).unwrap_or_default();
+    let message = wire::ReplaceSchemaResponse { zookie: written.zookie.encode(), model };
+    Ok(awaits.answer(services, call, written.zookie, answer(message, written.replayed)).await)
+}
+
 pub(super) async fn keep(
     services: &Services,
     request: Request<wire::KeepSchemaRequest>,

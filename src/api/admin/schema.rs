@@ -100,6 +100,13 @@ impl SchemaVersionService for SchemaHistory {
         Ok(Response::new(wire::DiffSchemaVersionsResponse { changes }))
     }
 
+    async fn replace_schema(
+        &self,
+        request: Request<wire::ReplaceSchemaRequest>,
+    ) -> Result<Response<wire::ReplaceSchemaResponse>, Status> {
+        releases::replace(&self.services, request).await
+    }
+
     async fn keep_schema(
         &self,
         request: Request<wire::KeepSchemaRequest>,
@@ -174,7 +181,9 @@ fn from_plan(plan: SchemaPlan, language: Language) -> wire::PlanSchemaResponse {
     }
 }
 
-fn from_planned(change: SchemaChange, language: Language) -> wire::PlannedChange {
+/// The message for a change to a schema in this language.
+#[must_use]
+pub fn from_planned(change: SchemaChange, language: Language) -> wire::PlannedChange {
     let mut previous_expression = String::new();
     let mut expression = String::new();
     if let SchemaChange::PermissionExpressionChanged { previous, current, .. } = &change {

@@ -160,6 +160,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ReadSchemaVersion", Read, Store, NoObjects, &[]),
         ("DiffSchemaVersions", Read, Store, NoObjects, &[]),
         ("GetRollout", Read, Store, NoObjects, &[]),
+        ("ReplaceSchema", Schema, Store, AllTypes, &[]),
         ("KeepSchema", Schema, Store, AllTypes, &[]),
         ("ReleaseSchema", Schema, Store, AllTypes, &[]),
         ("RetireSchema", Schema, Store, AllTypes, &[]),

@@ -20,6 +20,12 @@ pub(super) fn change<S: StateStore>(
         OpenfgaChange::WriteModel(write) | OpenfgaChange::WriteModelOnce { write, .. } => {
             write_model(batch, context, write)
         }
+        OpenfgaChange::ReplaceModel { write, replaces, request: _ } => {
+            match preconditions::schema(batch, write.store, *replaces)? {
+                Some(refusal) => Ok(Outcome::Refused(refusal)),
+                None => write_model(batch, context, write),
+            }
+        }
         OpenfgaChange::WriteTuples(write) => write_tuples(batch, context, write, &[]),
         OpenfgaChange::WriteDated { write, times } => write_tuples(batch, context, write, times),
         OpenfgaChange::WriteAssertions { store, model, bytes } => {

@@ -150,9 +150,11 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
         CommandBody::WriteSchema(write) => {
             Some(TrailAction::WriteSchema { text: SchemaDigest::of(&write.text), model: None })
         }
-        CommandBody::Modelled(OpenfgaChange::WriteModel(write) | OpenfgaChange::WriteModelOnce { write, .. }) => {
-            Some(TrailAction::WriteSchema { text: SchemaDigest::of(&write.text), model: Some(write.id) })
-        }
+        CommandBody::Modelled(
+            OpenfgaChange::WriteModel(write)
+            | OpenfgaChange::WriteModelOnce { write, .. }
+            | OpenfgaChange::ReplaceModel { write, .. },
+        ) => Some(TrailAction::WriteSchema { text: SchemaDigest::of(&write.text), model: Some(write.id) }),
         CommandBody::Modelled(OpenfgaChange::WriteAssertions { model, .. }) => {
             Some(TrailAction::WriteAssertions(*model))
         }

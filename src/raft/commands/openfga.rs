@@ -43,6 +43,15 @@ pub enum OpenfgaChange {
         /// When each tuple to be written was written there, in their order, where that is known.
         times: Vec<Option<TimestampMs>>,
     },
+    /// Activate a model, unless another one was activated or began to be rolled out in the meantime.
+    ReplaceModel {
+        /// The model.
+        write: WriteModel,
+        /// The revision by which apply knows the models that the proposer saw; `None` if it saw none.
+        replaces: Option<Revision>,
+        /// The idempotency key of the request, if there is one.
+        request: Option<KeyedRequest>,
+    },
 }
 
 /// A new model. Existing data never prevents writing a model: tuples that the model does not accept are ignored under it.
@@ -88,7 +97,9 @@ impl OpenfgaChange {
     pub fn store(&self) -> Option<StoreId> {
         match self {
             Self::CreateStore { .. } => None,
-            Self::WriteModel(write) | Self::WriteModelOnce { write, .. } => Some(write.store),
+            Self::WriteModel(write) | Self::WriteModelOnce { write, .. } | Self::ReplaceModel { write, .. } => {
+                Some(write.store)
+            }
             Self::WriteTuples(write) | Self::WriteDated { write, .. } => Some(write.store),
             Self::WriteAssertions { store, .. } => Some(*store),
         }
@@ -99,6 +110,7 @@ impl OpenfgaChange {
         match self {
             Self::WriteTuples(write) | Self::WriteDated { write, .. } => write.request.as_ref(),
             Self::WriteModelOnce { request, .. } => Some(request),
+            Self::ReplaceModel { request, .. } => request.as_ref(),
             Self::CreateStore { .. } | Self::WriteModel(_) | Self::WriteAssertions { .. } => None,
         }
     }
@@ -110,7 +122,8 @@ impl OpenfgaChange {
             Self::CreateStore { .. }
             | Self::WriteModel(_)
             | Self::WriteAssertions { .. }
-            | Self::WriteModelOnce { .. } => None,
+            | Self::WriteModelOnce { .. }
+            | Self::ReplaceModel { .. } => None,
         }
     }
 
@@ -127,6 +140,7 @@ impl OpenfgaChange {
             }
             Self::WriteModelOnce { .. } => FeatureLevel::KEYED_MODELS,
             Self::WriteDated { .. } => FeatureLevel::WRITE_TIMES,
+            Self::ReplaceModel { .. } => FeatureLevel::MODEL_REPLACEMENTS,
         }
     }
 }
@@ -134,7 +148,7 @@ impl OpenfgaChange {
 /// Why an [`OpenfgaChange`] is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpenfgaRefusal {
-    /// The tuples were validated against a model that is no longer the latest. Validate again.
+    /// The change was validated against a model that is no longer the latest. Validate again.
     Outdated {
         /// The entry that wrote the latest model.
         current: Option<Revision>,

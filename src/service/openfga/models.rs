@@ -4,13 +4,14 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ModelUlid, Revision};
 use quorate_core::schema::SchemaError;
-use quorate_raft::{FeatureLevel, OpenfgaChange, WriteModel};
+use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, WriteModel};
 use quorate_storage::store::StoredModel;
 use rand::random;
 
 use super::{ListPage, ModelAnswer, OpenfgaError, OpenfgaService};
-use crate::backend::{keyed, proposal_result};
+use crate::backend::{Precheck, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
+use crate::schema::ValidSchemaChange;
 use crate::schema_text::to_stored;
 use crate::{Call, WriteReceipt};
 
@@ -70,6 +71,37 @@ impl OpenfgaService {
                 self.backend.receipt(call.store, written.revision, written.repeated)?;
             Ok(ModelAnswer { value: replayed, model, zookie })
         })
+    }
+
+    /// Writes a model in place of the one that `precheck` saw. `None` if that is no longer the only one in force.
+    pub(crate) async fn replace_model(
+        &self,
+        call: Call,
+        text: String,
+        key: Option<IdempotencyKey>,
+        precheck: Precheck<ValidSchemaChange>,
+    ) -> Result<Option<(WriteReceipt, ModelUlid)>, Error> {
+        let what = "no model was written: a write that replaces a certain version needs";
+        self.backend.require_level(call.deadline, FeatureLevel::MODEL_REPLACEMENTS, what).await?;
+        let request = keyed(key, RepeatableWrite::Schema { text: &text });
+        let text = self.backend.pool.run(call.deadline, move || Ok(to_stored(text)?)).await?;
+        let id = ModelUlid::new(self.backend.views()?.now(), random());
+        let write = WriteModel { store: call.store, id, text };
+        let change = |validated: ValidSchemaChange| OpenfgaChange::ReplaceModel {
+            write,
+            replaces: validated.replaces,
+            request: request.clone(),
+        };
+        let written = self.backend.propose_or_replay(call, request.as_ref(), precheck, change).await?;
+        match written.outcome {
+            Ok(()) => {}
+            Err(OpenfgaRefusal::Outdated { .. }) => return Ok(None),
+            Err(other) => {
+                return Err(Error::new(ErrorCode::Internal, format!("the write of a model came to {other:?}")));
+            }
+        }
+        let model = if written.repeated { self.model_written_at(call, written.revision).await? } else { id };
+        Ok(Some((self.backend.receipt(call.store, written.revision, written.repeated)?, model)))
     }
 
     /// The model that the entry at `at` wrote.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use quorate_core::model::{
     Decision, ErrorCode, IdempotencyKey, Language, ModelUlid, ObjectRef, RelationName, RolloutBy, RolloutShare,
-    SubjectRef, Tuple, TupleKey,
+    SubjectRef, TimestampMs, Tuple, TupleKey,
 };
-use quorate_raft::FeatureLevel;
+use quorate_raft::{FeatureLevel, OpenfgaChange, WriteModel};
 
 use crate::openfga::{OpenfgaService, QueryOptions, Write};
 use crate::testing::{TestNode, call};
@@ -78,6 +78,46 @@ async fn a_model_is_written_once_under_its_key_and_read_as_text() {
     assert_eq!(versions.iter().map(|version| version.model).collect::<Vec<_>>(), [Some(second), Some(first)]);
     let shown = world.services.versions.read_schema_version(world.call, versions[1].id).await.expect("there");
     assert_eq!(shown.trim_end(), MODEL.trim_end());
+}
+
+#[tokio::test]
+async fn a_model_replaces_only_the_version_that_its_writer_saw() {
+    let world = World::new().await;
+    let World { node, services, call } = &world;
+    let active = async || services.versions.schema_versions(*call, None, 1).await.expect("there").versions[0].id;
+    let replace = async |key: &str, version| {
+        let new = WriteSchema { text: MODEL.to_owned(), key: IdempotencyKey::new(key).ok() };
+        let written = services.schemas.replace_schema(*call, new, version).await;
+        written.map(|(receipt, model)| (model, receipt.replayed)).map_err(|error| error.code)
+    };
+    assert_eq!(replace("first", None).await, Err(ErrorCode::WrongState), "not all nodes could apply it");
+    node.raise(FeatureLevel::MODEL_REPLACEMENTS);
+    let (first, _) = replace("first", None).await.expect("there is no model yet");
+    assert_eq!(replace("first", None).await, Ok((first, true)));
+    assert_eq!(replace("second", None).await, Err(ErrorCode::PreconditionFailed));
+
+    // The other model gets into the log between the validation and the proposal.
+    let seen = active().await;
+    let text = crate::schema_text::to_stored(MODEL.replace("or owner", "and owner")).expect("valid");
+    let other = WriteModel { store: call.store, id: ModelUlid::new(TimestampMs(1), 1), text };
+    node.others.lock().push_back(OpenfgaChange::WriteModel(other).into());
+    assert_eq!(replace("third", Some(seen)).await, Err(ErrorCode::PreconditionFailed));
+    assert!(services.schemas.read_schema(*call).await.expect("there").text.contains("and owner"));
+
+    // A candidate changes nothing; during its rollout, two versions decide.
+    let seen = active().await;
+    let candidate =
+        services.releases.keep_schema(*call, MODEL.replace("or owner", "but not owner")).await.expect("valid");
+    let share = RolloutShare::new(100).expect("a share");
+    services
+        .releases
+        .start_rollout(*call, candidate.version, RolloutBy::Subject, share)
+        .await
+        .expect("nothing is in the way");
+    assert_eq!(replace("third", Some(seen)).await, Err(ErrorCode::WrongState));
+    services.releases.finish_rollout(*call).await.expect("under way");
+    assert_eq!(replace("third", Some(seen)).await, Err(ErrorCode::PreconditionFailed));
+    replace("third", Some(active().await)).await.expect("it is the active one");
 }
 
 /// Below the feature level that remembers keys, a write with a key is accepted.
