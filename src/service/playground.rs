@@ -2,6 +2,7 @@
 //!
 //! Any key that may read can ask, so a node works on one request at a time, for at most a second. A step that cannot be
 //! interrupted, such as compiling a schema, keeps the turn until it ends, although the client has its answer by then.
+//! Proofs get a part of the time that is left, so they end as not judged before the call would fail.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use futures::future::BoxFuture;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_runtime::clock::wall_clock;
-use quorate_validation::{Environment, Report, Sections, SentFiles, ValidationProblem};
+use quorate_validation::{Environment, Questions, Report, Sections, SentFiles, ValidationProblem};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
@@ -42,13 +43,19 @@ impl PlaygroundService {
         Self { backend: Arc::clone(backend), permit: Arc::clone(&self.permit) }
     }
 
-    /// Validates the first of `files`. Each problem and warning names one of them.
-    pub fn validate_files(&self, call: Call, files: SentFiles) -> BoxFuture<'_, Result<Report, Error>> {
+    /// Validates the first of `files`, and answers `questions` about it. Each problem and warning names one of the files.
+    pub fn validate_files(
+        &self,
+        call: Call,
+        files: SentFiles,
+        questions: Questions,
+    ) -> BoxFuture<'_, Result<Report, Error>> {
         Box::pin(async move {
-            self.with_turn(call, files, |files, path, text, cancel_token| {
+            check_size(&files, questions.bytes())?;
+            self.with_turn(call, files, move |files, path, text, cancel_token| {
                 let environment = Environment { files, now: wall_clock(), cancel_token: Some(cancel_token.clone()) };
                 let mut report = match text {
-                    Ok(text) => quorate_validation::validate(&environment, path, &text),
+                    Ok(text) => quorate_validation::validate_and_answer(&environment, path, &text, &questions),
                     Err(problem) => problem.into(),
                 };
                 for problem in report.problems.iter_mut().chain(&mut report.warnings) {
@@ -68,6 +75,7 @@ impl PlaygroundService {
         files: SentFiles,
     ) -> BoxFuture<'_, Result<Result<Sections, ValidationProblem>, Error>> {
         Box::pin(async move {
+            check_size(&files, 0)?;
             self.with_turn(call, files, |_, path, text, _| {
                 text.and_then(|text| quorate_validation::sections(path, &text))
                     .map_err(|problem| problem.with_file(path.to_owned()))
@@ -76,7 +84,7 @@ impl PlaygroundService {
         })
     }
 
-    /// Runs `work` with all files, and the path and the text of the first one.
+    /// Runs `work` with all files, which have passed [`check_size`], and the path and the text of the first one.
     async fn with_turn<T, W>(&self, call: Call, files: SentFiles, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -84,7 +92,6 @@ impl PlaygroundService {
     {
         let began = Instant::now();
         let own_deadline = began + Duration::from_millis(limits::VALIDATION_MS);
-        check_size(&files)?;
         let turn = timeout_at((began + TURN_WAIT).into(), Arc::clone(&self.permit).acquire_owned()).await;
         let Ok(Ok(turn)) = turn else { return Err(Error::new(ErrorCode::ResourceExhausted, BUSY)) };
         let work = move |cancel_token: &CancelToken| {
@@ -104,8 +111,8 @@ impl PlaygroundService {
     }
 }
 
-fn check_size(SentFiles(files): &SentFiles) -> Result<(), Error> {
-    let bytes: usize = files.iter().map(|(name, text)| name.len() + text.len()).sum();
+fn check_size(SentFiles(files): &SentFiles, other_bytes: usize) -> Result<(), Error> {
+    let bytes = other_bytes + files.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
     let message = if files.is_empty() {
         "there is no file to validate; send at least one".to_owned()
     } else if files.len() > limits::VALIDATION_FILES || bytes > limits::VALIDATION_BYTES {
@@ -146,10 +153,20 @@ mod tests {
         let folder = tempfile::tempdir_in(".").expect("a folder");
         std::fs::write(folder.path().join("s.zed"), "definition user {}").expect("writable");
         let main = format!("schemaFile: {}/s.zed", folder.path().file_name().expect("a name").display());
-        let report = services.playground.validate_files(call(), sent(&[("a.yaml", &main)])).await.expect("validated");
+        let report = services
+            .playground
+            .validate_files(call(), sent(&[("a.yaml", &main)]), Questions::default())
+            .await
+            .expect("validated");
         assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
         let files = sent(&[("a.yaml", &main), ("s.zed", "\ndefinition user { relation own: nobody }")]);
-        let problem = services.playground.validate_files(call(), files).await.expect("validated").problems.remove(0);
+        let problem = services
+            .playground
+            .validate_files(call(), files, Questions::default())
+            .await
+            .expect("validated")
+            .problems
+            .remove(0);
         assert_eq!((problem.file, problem.line, problem.column), (Some("s.zed".into()), Some(2), Some(33)));
     }
 
@@ -158,16 +175,35 @@ mod tests {
         let services = services(0);
         let long = "x".repeat(limits::VALIDATION_BYTES);
         for files in [vec![], vec![("a.zed", long.as_str())], vec![("a.zed", ""); 101], vec![("", "")]] {
-            let refused = services.playground.validate_files(call(), sent(&files)).await.expect_err("out of bounds");
+            let refused = services
+                .playground
+                .validate_files(call(), sent(&files), Questions::default())
+                .await
+                .expect_err("out of bounds");
             assert_eq!(refused.code, ErrorCode::InvalidArgument);
         }
         let files = sent(&[("a.zed", "definition user {}")]);
+        let questions = Questions { check: None, compare_with: Some(long) };
+        let refused = services.playground.validate_files(call(), files.clone(), questions).await.expect_err("too long");
+        assert_eq!(refused.code, ErrorCode::InvalidArgument);
         let other = services.playground.permit.try_acquire().expect("it is free");
-        let refused =
-            services.beside().playground.validate_files(call(), files.clone()).await.expect_err("it is taken");
+        let refused = services
+            .beside()
+            .playground
+            .validate_files(call(), files.clone(), Questions::default())
+            .await
+            .expect_err("it is taken");
         assert_eq!((refused.code, refused.message.as_str()), (ErrorCode::ResourceExhausted, BUSY));
         drop(other);
-        assert_eq!(services.playground.validate_files(call(), files).await.expect("it is free again").problems, []);
+        assert_eq!(
+            services
+                .playground
+                .validate_files(call(), files, Questions::default())
+                .await
+                .expect("it is free again")
+                .problems,
+            []
+        );
     }
 
     #[tokio::test]
@@ -183,7 +219,7 @@ mod tests {
         );
         let late = services
             .playground
-            .validate_files(call(), sent(&[("a.fga.yaml", &text)]))
+            .validate_files(call(), sent(&[("a.fga.yaml", &text)]), Questions::default())
             .await
             .expect_err("90 million checks");
         assert_eq!((late.code, late.message.as_str()), (ErrorCode::DeadlineExceeded, LATE));

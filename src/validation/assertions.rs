@@ -1,41 +1,52 @@
 //! Compares the assertions of a validation file with the actual answers.
 
 use std::collections::{HashMap, HashSet};
-use std::path::Path;
+use std::sync::Arc;
 
-use quorate_core::model::Decision;
+use quorate_core::model::{Decision, SubjectRef};
+use quorate_core::schema::Schema;
 
+use crate::checks::{add_failure, explain};
 use crate::sandbox::{Membership, RefusedTuple, Sandbox};
+use crate::text_format::relationship_syntax::NamingRules;
 use crate::validation_file::{
     Assertion, Expectation, ExpectedAnswer, ExpectedSubject, ValidationFile, expiration_warning, show,
 };
 use crate::{Counts, Environment, Report, ValidationProblem};
 
-/// Validates `document`, the content of `path`, and adds to `report`. Fails if its schema or its relationships are invalid.
+/// Evaluates `document` and `check` under `schema`, and adds to `report`. Fails if the relationships are invalid.
 pub(crate) fn run(
     environment: &Environment<'_>,
-    path: &Path,
-    document: ValidationFile,
+    schema: &Arc<Schema>,
+    document: &ValidationFile,
+    check: Option<&str>,
     report: &mut Report,
 ) -> Result<Counts, ValidationProblem> {
-    let ValidationFile { schema, tuples, assertions, expectations } = document;
-    let schema = schema.ok_or_else(|| ValidationProblem::whole("there is no schema; give `schema` or `schemaFile`"))?;
-    let schema = schema.load(environment.files, path)?.compile(&mut report.warnings)?;
+    let ValidationFile { tuples, assertions, expectations, .. } = document;
     environment.in_time()?;
-    let mut sandbox = Sandbox::new(environment, schema);
+    let mut sandbox = Sandbox::new(environment, Arc::clone(schema));
     sandbox.add(tuples.iter().map(|(_, tuple)| tuple)).map_err(|RefusedTuple { position, error }| {
         let (line, tuple) = &tuples[position];
         ValidationProblem::at_line(*line, format!("relationship {}: {}", tuple.key, error.message))
     })?;
-    report.warnings.extend(expiration_warning(&tuples, environment.now));
-    for assertion in &assertions {
+    report.warnings.extend(expiration_warning(tuples, environment.now));
+    report.check = check.map(|text| explain(&sandbox, NamingRules::Spicedb, text, SubjectRef::clone));
+    for assertion in assertions {
         environment.in_time()?;
-        report.problems.extend(assert(&sandbox, assertion));
+        if let Some(problem) = assert(&sandbox, assertion) {
+            add_failure(
+                &sandbox,
+                &assertion.item,
+                Some(assertion.text.trim().to_owned()),
+                problem,
+                &mut report.problems,
+            );
+        }
     }
     if !expectations.is_empty() {
         sandbox.leave_caveats_open().map_err(|error| ValidationProblem::whole(error.message))?;
     }
-    for expectation in &expectations {
+    for expectation in expectations {
         environment.in_time()?;
         report.problems.extend(expect(&sandbox, expectation));
     }
@@ -121,6 +132,8 @@ pub(crate) fn line_of(member: &Membership) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::{SentFiles, validate};
 
@@ -257,6 +270,21 @@ validation:
         for ((line, message), (expected_line, begins)) in found.iter().zip(expected) {
             assert!(*line == Some(expected_line) && message.starts_with(begins), "{line:?} {message}: {begins}");
         }
+    }
+
+    #[test]
+    fn a_failed_assertion_has_the_relationships_that_decided_it() {
+        let tail = "assertions:\n  assertTrue: [document:2#view@user:ivo]\n  assertFalse: [document:1#view@user:emil]";
+        let found = report(&format!("{HEAD}{tail}")).problems;
+        let [denied, allowed] = [0, 1].map(|place| found[place].evidence.as_deref().expect("it was explained"));
+        assert!(denied.relationships.contains(&"document:2#banned@user:ivo".to_owned()), "{denied:?}");
+        assert_eq!(denied.check.as_deref(), Some("document:2#view@user:ivo"));
+        assert_eq!(allowed.relationships, ["document:1#viewer@group:eng#member", "group:eng#member@user:emil"]);
+
+        let groups: String = (0..30).map(|id| format!("  document:3#viewer@group:{id}#member\n")).collect();
+        let found = report(&format!("{HEAD}{groups}assertions:\n  assertTrue: [document:3#view@user:eva]")).problems;
+        let lines = found[0].evidence_lines();
+        assert_eq!((lines.len(), lines[21].as_str()), (22, "  and more"), "{lines:?}");
     }
 
     #[test]

@@ -27,6 +27,11 @@ impl Environment<'_> {
         self.cancel_token.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUESTION_TIMEOUT))
     }
 
+    /// Who waits for proofs that begin now. They get half of the time that is left, so that their end fails no validation.
+    pub(crate) fn proofs(&self) -> CancelToken {
+        self.cancel_token.as_ref().map(CancelToken::half).unwrap_or_default()
+    }
+
     /// Fails if nobody waits any more. Call it before each step of which a short text can ask for many.
     pub(crate) fn in_time(&self) -> Result<(), ValidationProblem> {
         if self.cancel_token.as_ref().is_none_or(CancelToken::waits) {

@@ -5,12 +5,15 @@
 //! stack of [`STACK_BYTES`].
 
 mod assertions;
+mod checks;
 mod environment;
 mod files;
 #[cfg(test)]
 mod fuzz;
+mod loaded_schema;
 mod openfga;
 mod problem;
+mod proofs;
 mod sandbox;
 mod schema_source;
 mod sections;
@@ -24,11 +27,14 @@ mod yaml_tree;
 
 use std::path::Path;
 
+pub use checks::ExplainedCheck;
 pub use environment::Environment;
 pub use files::{FILE_BYTES, Files, SentFiles, TextFileError, read_text};
+use loaded_schema::LoadedSchema;
 pub use openfga::{OpenfgaFileKind, kind as openfga_kind, model_text, tuples_of};
-pub use problem::{ValidationProblem, expired_already};
-use schema_source::SchemaSource;
+pub use problem::{Evidence, ValidationProblem, expired_already};
+use proofs::Claims;
+pub use proofs::{ComparedMember, Counterexample, JudgedInvariant, Judgement, Presence, SchemaComparison, compare};
 pub use schema_source::{SchemaFileError, with_imports};
 pub use sections::{Sections, sections};
 pub use store_data::{StoreData, store_data};
@@ -49,6 +55,31 @@ pub struct Report {
     pub warnings: Vec<ValidationProblem>,
     /// What was checked; `None` if a problem prevented that.
     pub counts: Option<Counts>,
+    /// The valid invariants with their answers. Those that are not proved are among the problems too.
+    pub invariants: Vec<JudgedInvariant>,
+    /// The number of assumptions that they were judged under.
+    pub assumptions: usize,
+    /// The answer to [`Questions::check`], if the file can have relationships, and they and the schema are valid.
+    pub check: Option<Result<ExplainedCheck, ValidationProblem>>,
+    /// The answer to [`Questions::compare_with`], if the schema of the file is valid.
+    pub comparison: Option<Result<SchemaComparison, ValidationProblem>>,
+}
+
+/// What is asked about a file, beside whether it is valid. No answer makes it invalid.
+#[derive(Debug, Clone, Default)]
+pub struct Questions {
+    /// A check over its relationships, written as an assertion.
+    pub check: Option<String>,
+    /// The text of an earlier schema or model, to compare its own with.
+    pub compare_with: Option<String>,
+}
+
+impl Questions {
+    /// The length of the texts.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.check.iter().chain(&self.compare_with).map(String::len).sum()
+    }
 }
 
 /// The kind of a file, and how much of it was checked.
@@ -86,44 +117,82 @@ impl From<ValidationProblem> for Report {
 /// Validates `text`, the content of the file at `path`.
 #[must_use]
 pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Report {
+    validate_and_answer(environment, path, text, &Questions::default())
+}
+
+/// The same, with the answers to `questions`.
+#[must_use]
+pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, questions: &Questions) -> Report {
     let mut report = Report::default();
-    match validate_into(environment, path, text, &mut report) {
+    let Evaluated { loaded, claims, counts } =
+        match evaluate(environment, path, text, questions.check.as_deref(), &mut report) {
+            Ok(evaluated) => evaluated,
+            Err(problem) => return problem.into(),
+        };
+    match counts {
         Ok(counts) => report.counts = Some(counts),
         Err(problem) => report.problems = vec![problem],
+    }
+    // Proofs need no relationships. They come last, since they can do with whatever time is left.
+    proofs::judge(environment, &loaded, &claims, &mut report);
+    let old = questions.compare_with.as_deref();
+    report.comparison = old.map(|old| proofs::compare_with_text(environment, old, &loaded.schema));
+    if environment.in_time().is_ok() {
+        report.warnings.splice(0..0, proofs::warnings(environment, &loaded));
     }
     report.problems.sort_by_key(|problem| problem.line);
     report
 }
 
-/// Adds failed assertions and warnings to `report`. Fails with a problem that prevents the evaluation.
-fn validate_into(
+/// A file with a valid schema, after its assertions.
+struct Evaluated {
+    loaded: LoadedSchema,
+    claims: Claims,
+    /// What was checked, or the problem that prevented it.
+    counts: Result<Counts, ValidationProblem>,
+}
+
+impl Evaluated {
+    fn of_schema_alone(loaded: LoadedSchema) -> Self {
+        let counts = Ok(Counts::Schema { definitions: loaded.schema.definitions.len() });
+        Self { loaded, claims: Claims::default(), counts }
+    }
+}
+
+/// Adds failed assertions and the answer to `check` to `report`. Fails unless the file can be read, and has a valid schema.
+fn evaluate(
     environment: &Environment<'_>,
     path: &Path,
     text: &str,
+    check: Option<&str>,
     report: &mut Report,
-) -> Result<Counts, ValidationProblem> {
+) -> Result<Evaluated, ValidationProblem> {
     match openfga::kind(path, text) {
-        Some(OpenfgaFileKind::Tests) => return openfga::run_tests(environment, path, text, report),
+        Some(OpenfgaFileKind::Tests) => return openfga::run_tests(environment, path, text, check, report),
         Some(kind @ (OpenfgaFileKind::Model | OpenfgaFileKind::Module | OpenfgaFileKind::Modules)) => {
-            return openfga::definitions(environment.files, kind, path, text)
-                .map(|definitions| Counts::Schema { definitions });
+            return openfga::load_model(environment.files, kind, path, text).map(Evaluated::of_schema_alone);
         }
         None => {}
     }
     match FileKind::from_file(path, text) {
         Some(FileKind::Schema) => {
-            let schema = SchemaSource::from_file(environment.files, path, text)?.compile(&mut report.warnings)?;
-            match schema.definitions.len() {
-                0 if schema.caveats.is_empty() => Err(ValidationProblem::whole("there is no definition in it")),
-                definitions => Ok(Counts::Schema { definitions }),
+            let loaded = LoadedSchema::from_file(environment.files, path, text)?;
+            if loaded.schema.definitions.is_empty() && loaded.schema.caveats.is_empty() {
+                return Err(ValidationProblem::whole("there is no definition in it"));
             }
+            Ok(Evaluated::of_schema_alone(loaded))
         }
         Some(FileKind::Relationships) => {
             Err(ValidationProblem::whole("it is a list of relationships, not a schema or a validation file"))
         }
         // JSON is valid YAML.
         Some(FileKind::Validation | FileKind::Json) | None => {
-            assertions::run(environment, path, ValidationFile::parse(text)?, report)
+            let mut document = ValidationFile::parse(text)?;
+            let missing = || ValidationProblem::whole("there is no schema; give `schema` or `schemaFile`");
+            let loaded =
+                LoadedSchema::compile(document.schema.take().ok_or_else(missing)?.load(environment.files, path)?)?;
+            let counts = assertions::run(environment, &loaded.schema, &document, check, report);
+            Ok(Evaluated { loaded, claims: document.claims, counts })
         }
     }
 }

@@ -19,12 +19,27 @@ pub struct ValidationProblem {
     pub message: String,
     /// The file with the problem, if it is not the validated one.
     pub file: Option<PathBuf>,
+    /// What shows it, for a failed assertion or invariant.
+    pub evidence: Option<Box<Evidence>>,
+}
+
+/// The data behind a failed assertion or invariant.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// The check of an assertion, unless it needs other relationships than those of the whole file.
+    pub check: Option<String>,
+    /// The relationships that decided an assertion; for a denial, also those that were followed in vain.
+    pub relationships: Vec<String>,
+    /// Whether there are more of them.
+    pub is_incomplete: bool,
+    /// The lines of a test that shows how an invariant fails.
+    pub test: Vec<String>,
 }
 
 impl ValidationProblem {
     /// A problem with the file as a whole.
     pub fn whole(message: impl Into<String>) -> Self {
-        Self { line: None, column: None, message: message.into(), file: None }
+        Self { line: None, column: None, message: message.into(), file: None, evidence: None }
     }
 
     pub(crate) fn at_line(line: usize, message: impl Into<String>) -> Self {
@@ -54,6 +69,23 @@ impl ValidationProblem {
         Self { file: Some(file), ..self }
     }
 
+    pub(crate) fn with_evidence(self, evidence: Evidence) -> Self {
+        Self { evidence: Some(Box::new(evidence)), ..self }
+    }
+
+    /// The lines that show its evidence, to be indented below it.
+    #[must_use]
+    pub fn evidence_lines(&self) -> Vec<String> {
+        let Some(Evidence { check: _, relationships, is_incomplete, test }) = self.evidence.as_deref() else {
+            return Vec::new();
+        };
+        let mut lines = test.clone();
+        lines.extend((!relationships.is_empty()).then(|| "decided by".to_owned()));
+        lines.extend(relationships.iter().map(|text| format!("  {text}")));
+        lines.extend(is_incomplete.then(|| "  and more".to_owned()));
+        lines
+    }
+
     /// Sets the file of the problem, unless it has one.
     #[must_use]
     pub(crate) fn in_file(self, path: &Path) -> Self {
@@ -70,7 +102,13 @@ impl ValidationProblem {
     #[must_use]
     pub fn json(&self, path: &Path) -> Value {
         let path = self.file.as_deref().unwrap_or(path);
-        json!({ "file": path.display().to_string(), "line": self.line, "message": self.message })
+        let mut object = json!({ "file": path.display().to_string(), "line": self.line, "message": self.message });
+        match self.evidence.as_deref() {
+            Some(evidence) if evidence.test.is_empty() => object["relationships"] = json!(evidence.relationships),
+            Some(evidence) => object["test"] = json!(evidence.test.join("\n")),
+            None => {}
+        }
+        object
     }
 
     /// Formats the problem as compilers do: file, line, message. Always on one line, whatever the file contains.

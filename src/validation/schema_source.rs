@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::model::limits;
+use quorate_core::schema::Position;
 use quorate_core::schema::spicedb::{self, ImportError, Imported};
-use quorate_core::schema::{Position, Schema};
 
 use crate::files::{folder_of, path_of, read_named};
 use crate::text_format::file_kind::FileKind;
@@ -84,14 +84,6 @@ impl SchemaSource {
 
     pub(crate) fn text(&self) -> &str {
         &self.joined.text
-    }
-
-    /// Compiles the schema, and adds to `warnings`.
-    pub(crate) fn compile(&self, warnings: &mut Vec<ValidationProblem>) -> Result<Schema, ValidationProblem> {
-        let schema = spicedb::parse(self.text()).map_err(|error| self.problem(error.start, &error.message))?;
-        let found = spicedb::warnings(self.text(), &schema);
-        warnings.extend(found.iter().map(|warning| self.problem(warning.start, &warning.message)));
-        Ok(schema)
     }
 
     /// The problem at `start` of the text, in the file and the line that it comes from.

@@ -1,13 +1,14 @@
 //! Parses a validation file into data with line numbers, before anything is evaluated: its schema, relationships,
-//! assertions, and the lines of its `validation` block.
+//! assertions, invariants, and the lines of its `validation` block.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{SubjectRef, TimestampMs, Tuple};
 
+use crate::checks::parse_check;
+use crate::proofs::Claims;
 use crate::sandbox::{ObjectRelation, WildcardException};
 use crate::schema_source::SchemaSource;
 use crate::text_format::line_reader::{comment_behind, is_comment};
@@ -22,6 +23,7 @@ pub(crate) struct ValidationFile {
     pub(crate) tuples: Vec<(usize, Tuple)>,
     pub(crate) assertions: Vec<Assertion>,
     pub(crate) expectations: Vec<Expectation>,
+    pub(crate) claims: Claims,
 }
 
 /// How a validation file gives its schema.
@@ -83,6 +85,8 @@ impl ValidationFile {
                     "relationships" => document.tuples = relationships(node, text)?,
                     "assertions" => document.assertions = assertions(node)?,
                     "validation" => document.expectations = expectations(node)?,
+                    "invariants" => document.claims.invariants = Claims::list(node, "invariants")?,
+                    "assumptions" => document.claims.assumptions = Claims::list(node, "assumptions")?,
                     other => return Err(unknown(name.line, other, NAMES)),
                 }
             }
@@ -128,7 +132,7 @@ pub fn checks_of(text: &str) -> Result<Vec<(usize, CheckItem)>, ValidationProble
     })
 }
 
-const NAMES: &str = "schema, schemaFile, relationships, assertions, validation";
+const NAMES: &str = "schema, schemaFile, relationships, assertions, validation, invariants, assumptions";
 const ASSERTIONS: &str = "assertTrue, assertFalse, assertCaveated";
 
 /// Refuses unknown names: a misspelt one would silently skip its assertions.
@@ -205,28 +209,12 @@ fn assertions(node: Node<'_>) -> Result<Vec<Assertion>, ValidationProblem> {
         };
         for item in list.list(&name.text)? {
             let Text { line, text } = item.text("an assertion")?;
-            let item = assertion(&text).map_err(|message| ValidationProblem::at_line(line, message))?;
+            let item = parse_check(NamingRules::Spicedb, &text)
+                .map_err(|message| ValidationProblem::at_line(line, message))?;
             assertions.push(Assertion { line, text, item, verdict });
         }
     }
     Ok(assertions)
-}
-
-/// Parses `document:1#view@user:emil`, optionally followed by ` with {"hour": 9}`.
-fn assertion(text: &str) -> Result<CheckItem, String> {
-    let (question, context) = match text.trim().split_once(" with ") {
-        None => (text.trim(), CaveatContext::new()),
-        Some((question, json)) => {
-            let context = CaveatContext::from_json_text(json.trim());
-            (question.trim(), context.map_err(|error| format!("in {text:?}, after `with`: {error}"))?)
-        }
-    };
-    let tuple = NamingRules::Spicedb.tuple(question).map_err(|error| error.to_string())?;
-    if !tuple.qualifiers.is_empty() {
-        return Err(format!("{text:?} has a caveat or an expiration; an assertion can only have values, after `with`"));
-    }
-    let key = tuple.key;
-    Ok(CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context })
 }
 
 fn expectations(node: Node<'_>) -> Result<Vec<Expectation>, ValidationProblem> {

@@ -1,8 +1,12 @@
 //! `ValidateFiles` of `quorate.v1.SchemaPlanService`.
 
-use quorate_core::model::{Language, limits};
+use quorate_convert::from_explanation;
+use quorate_core::model::{Decision, Language, limits};
 use quorate_service::Services;
-use quorate_validation::{Counts, Report, Sections, SentFiles, ValidationProblem};
+use quorate_validation::{
+    ComparedMember, Counterexample, Counts, ExplainedCheck, JudgedInvariant, Judgement, Presence, Questions, Report,
+    SchemaComparison, Sections, SentFiles, ValidationProblem,
+};
 use quorate_wire::quorate::v1 as wire;
 use tonic::{Request, Response, Status};
 
@@ -18,22 +22,33 @@ pub(super) async fn validate(
 ) -> Result<Response<wire::ValidateFilesResponse>, Status> {
     // No store is read, so it works without a majority too.
     let call = cluster_call(services, &request);
-    let wire::ValidateFilesRequest { files, split } = request.into_inner();
+    let wire::ValidateFilesRequest { files, split, check, compare_with } = request.into_inner();
+    let first = files.first().map(|file| file.name.clone()).unwrap_or_default();
     let files = SentFiles(files.into_iter().map(|file| (file.name, file.text)).collect());
     let answer = if split {
         match services.playground.split_file(call, files).await.map_err(to_status)? {
             Ok(sections) => {
                 wire::ValidateFilesResponse { sections: Some(from_sections(sections)), ..Default::default() }
             }
-            Err(problem) => from_report(problem.into()),
+            Err(problem) => from_report(problem.into(), &first),
         }
     } else {
-        from_report(services.playground.validate_files(call, files).await.map_err(to_status)?)
+        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let questions = Questions { check: given(check), compare_with: given(compare_with) };
+        from_report(services.playground.validate_files(call, files, questions).await.map_err(to_status)?, &first)
     };
     Ok(Response::new(answer))
 }
 
-fn from_report(Report { problems, warnings, counts }: Report) -> wire::ValidateFilesResponse {
+/// The answer about the file named `file`.
+fn from_report(report: Report, file: &str) -> wire::ValidateFilesResponse {
+    let Report { problems, warnings, counts, invariants, assumptions, check, comparison } = report;
+    let from_invariant = |JudgedInvariant { line, text, judgement }| wire::JudgedInvariant {
+        file: file.to_owned(),
+        line: short(line),
+        text: cut(text),
+        judgement: Some(from_judgement(judgement)),
+    };
     let assertions = match counts {
         None | Some(Counts::Schema { .. }) => 0,
         Some(Counts::Validation { assertions, expectations }) => assertions + expectations,
@@ -46,15 +61,106 @@ fn from_report(Report { problems, warnings, counts }: Report) -> wire::ValidateF
         evaluated: counts.is_some(),
         assertions: short(assertions),
         sections: None,
+        check: check.map(from_check),
+        comparison: comparison.map(from_comparison),
+        invariants: invariants.into_iter().take(limits::VALIDATION_PROBLEMS).map(from_invariant).collect(),
+        assumptions: short(assumptions),
     }
 }
 
-fn from_problem(ValidationProblem { line, column, mut message, file }: ValidationProblem) -> wire::FileProblem {
+fn from_problem(ValidationProblem { line, column, message, file, evidence }: ValidationProblem) -> wire::FileProblem {
+    let evidence = *evidence.unwrap_or_default();
+    wire::FileProblem {
+        file: file.unwrap_or_default().display().to_string(),
+        line: line.map_or(0, short),
+        column: column.map_or(0, short),
+        message: cut(message),
+        relationships: evidence.relationships,
+        check: evidence.check.unwrap_or_default(),
+    }
+}
+
+fn cut(mut message: String) -> String {
     if let Some((end, _)) = message.char_indices().nth(MESSAGE_CHARS) {
         message.replace_range(end.., "…");
     }
-    let file = file.unwrap_or_default().display().to_string();
-    wire::FileProblem { file, line: line.map_or(0, short), column: column.map_or(0, short), message }
+    message
+}
+
+/// All data of the explanation came with the request, so there is nothing to redact for any key.
+fn from_check(check: Result<ExplainedCheck, ValidationProblem>) -> wire::FileCheck {
+    match check {
+        Ok(ExplainedCheck { subject, decision, explanation, duration }) => wire::FileCheck {
+            explanation: Some(from_explanation(&explanation, &subject, duration)),
+            missing: match decision {
+                Decision::Conditional { missing } => missing,
+                Decision::Allowed | Decision::Denied => Vec::new(),
+            },
+            error: String::new(),
+        },
+        Err(problem) => wire::FileCheck { error: cut(problem.message), ..Default::default() },
+    }
+}
+
+fn from_comparison(comparison: Result<SchemaComparison, ValidationProblem>) -> wire::SchemaComparison {
+    let members = match comparison {
+        Ok(comparison) => comparison.members,
+        Err(problem) => return wire::SchemaComparison { error: cut(problem.message), ..Default::default() },
+    };
+    let mut answer = wire::SchemaComparison::default();
+    for member in members {
+        match member.presence {
+            Presence::Added => answer.added.push(member.full_name()),
+            Presence::Removed => answer.removed.push(member.full_name()),
+            Presence::Kept if member.is_same() => answer.same += u32::from(!member.is_relation),
+            Presence::Kept => {
+                answer.permission_count += 1;
+                if answer.permissions.len() < limits::VALIDATION_PROBLEMS {
+                    answer.permissions.push(from_member(member));
+                }
+            }
+        }
+    }
+    answer
+}
+
+fn from_member(member: ComparedMember) -> wire::ComparedPermission {
+    wire::ComparedPermission {
+        definition: member.object_type.to_string(),
+        name: member.name.to_string(),
+        is_relation: member.is_relation,
+        gains: Some(from_judgement(member.gains)),
+        losses: Some(from_judgement(member.losses)),
+    }
+}
+
+fn from_judgement(judgement: Judgement) -> wire::Judgement {
+    let of_kind = |kind: wire::JudgementKind| wire::Judgement { kind: kind.into(), ..Default::default() };
+    match judgement {
+        Judgement::Proved => of_kind(wire::JudgementKind::Proved),
+        Judgement::Example(example) => {
+            wire::Judgement { example: Some(from_example(&example)), ..of_kind(wire::JudgementKind::Example) }
+        }
+        Judgement::Bounded { objects_per_type } => {
+            wire::Judgement { objects_per_type: short(objects_per_type), ..of_kind(wire::JudgementKind::Bounded) }
+        }
+        Judgement::NotJudged { reason, message } => {
+            wire::Judgement { reason: reason.to_owned(), message, ..of_kind(wire::JudgementKind::NotJudged) }
+        }
+    }
+}
+
+fn from_example(example: &Counterexample) -> wire::Counterexample {
+    wire::Counterexample {
+        resource: example.resource.to_string(),
+        subject: example.subject.to_string(),
+        relationships: example.relationships(),
+        context: example.context().unwrap_or_default(),
+        allowed: example.checks(true),
+        denied: example.checks(false),
+        unaccepted: example.unaccepted.clone(),
+        only_unaccepted_usersets: example.only_unaccepted_usersets,
+    }
 }
 
 fn from_sections(

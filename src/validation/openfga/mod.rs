@@ -6,8 +6,9 @@ pub use model_file::model_text;
 use quorate_core::model::Tuple;
 use test_file::TestFile;
 
+use super::loaded_schema::{LoadedSchema, ModelPlace};
 use super::store_data::each_once;
-use super::{Counts, Environment, Files, Report, StoreData, ValidationProblem, yaml};
+use super::{Environment, Evaluated, Files, Report, StoreData, ValidationProblem, yaml};
 
 mod model_file;
 mod test_file;
@@ -38,24 +39,29 @@ pub fn tuples_of(text: &str) -> Option<Result<Vec<(usize, Tuple)>, ValidationPro
     Some(read.map(|found| found.into_iter().map(|it| (it.line, it.tuple)).collect()))
 }
 
-/// Validates a model, or a part of one, in a file of this kind. Returns the number of its definitions.
-pub(super) fn definitions(
+/// Loads and validates the model in a file of this kind.
+pub(super) fn load_model(
     files: &dyn Files,
     kind: OpenfgaFileKind,
     path: &Path,
     text: &str,
-) -> Result<usize, ValidationProblem> {
-    Ok(model_file::compile(&model_file::from_text(files, kind, path, text)?, path)?.definitions.len())
+) -> Result<LoadedSchema, ValidationProblem> {
+    let model = model_file::from_text(files, kind, path, text)?;
+    let schema = model_file::compile(&model, path)?;
+    Ok(LoadedSchema::from_model(schema, model, ModelPlace::File(path.to_owned())))
 }
 
-/// Runs the tests in a file, and adds those that fail to `report`.
+/// Runs the tests in a file and `check`, and adds to `report`.
 pub(super) fn run_tests(
     environment: &Environment<'_>,
     path: &Path,
     text: &str,
+    check: Option<&str>,
     report: &mut Report,
-) -> Result<Counts, ValidationProblem> {
-    test_runner::run(environment, TestFile::parse(environment, path, text)?, &mut report.problems)
+) -> Result<Evaluated, ValidationProblem> {
+    let document = TestFile::parse(environment, path, text)?;
+    let counts = test_runner::run(environment, &document, check, report);
+    Ok(Evaluated { loaded: document.model, claims: document.claims, counts })
 }
 
 /// The store that a file describes: a model, and in a file of tests the tuples that all tests share.
@@ -76,12 +82,12 @@ pub(super) fn store_data(
             Ok(StoreData { openfga_store: Some(stem), schema, tuples: Vec::new() })
         }
         OpenfgaFileKind::Tests => {
-            let TestFile { name, model, schema, tuples, tests: _ } = TestFile::parse(environment, path, text)?;
+            let TestFile { name, model, tuples, .. } = TestFile::parse(environment, path, text)?;
             for located in &tuples {
-                schema.check_tuple(&located.tuple).map_err(|error| test_runner::refusal(located, &error))?;
+                model.schema.check_tuple(&located.tuple).map_err(|error| test_runner::refusal(located, &error))?;
             }
             let tuples = each_once(tuples.into_iter().map(|located| located.tuple));
-            Ok(StoreData { openfga_store: Some(name.unwrap_or(stem)), schema: model.to_json().to_string(), tuples })
+            Ok(StoreData { openfga_store: Some(name.unwrap_or(stem)), schema: model.text(), tuples })
         }
     }
 }
@@ -119,7 +125,7 @@ pub fn kind(path: &Path, text: &str) -> Option<OpenfgaFileKind> {
         return Some(OpenfgaFileKind::Model);
     }
     let has = |name: &str| text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(':')));
-    ((has("model") || has("model_file")) && has("tests")).then_some(OpenfgaFileKind::Tests)
+    ((has("model") || has("model_file")) && (has("tests") || has("invariants"))).then_some(OpenfgaFileKind::Tests)
 }
 
 #[cfg(test)]

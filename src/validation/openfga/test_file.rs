@@ -6,12 +6,14 @@ use std::rc::Rc;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{ObjectRef, RelationName, SubjectRef, TypeName};
-use quorate_core::schema::Schema;
+use quorate_core::schema::SchemaError;
 use quorate_core::schema::openfga::Model;
 
 use super::model_file;
 use super::tuples::{self, LocatedTuple, context, in_node, object, relation_name, subject, unknown};
 use crate::files::folder_of;
+use crate::loaded_schema::{LoadedSchema, ModelPlace};
+use crate::proofs::Claims;
 use crate::yaml::{self, Node, Text};
 use crate::{Environment, ValidationProblem};
 
@@ -20,11 +22,11 @@ use crate::{Environment, ValidationProblem};
 pub(super) struct TestFile {
     /// The name of its store.
     pub(super) name: Option<String>,
-    pub(super) model: Model,
-    pub(super) schema: Schema,
+    pub(super) model: LoadedSchema,
     /// The tuples that all tests share.
     pub(super) tuples: Vec<LocatedTuple>,
     pub(super) tests: Vec<Test>,
+    pub(super) claims: Claims,
 }
 
 #[derive(Debug, Default)]
@@ -75,17 +77,21 @@ impl TestFile {
     pub(super) fn parse(environment: &Environment<'_>, path: &Path, text: &str) -> Result<Self, ValidationProblem> {
         let folder = folder_of(path);
         yaml::read(text, |root| {
-            const NAMES: &str = "name, model, model_file, tuples, tuple_file, tuple_files, tests";
+            const NAMES: &str =
+                "name, model, model_file, tuples, tuple_file, tuple_files, tests, invariants, assumptions";
             let mut store = None;
             let mut inline = None;
             let mut named = None;
             let mut tuples = Vec::new();
             let mut tests = Vec::new();
+            let mut claims = Claims::default();
             for (name, node) in root.members("a file of tests")? {
                 match name.text.as_str() {
                     "name" => store = node.text("name").ok().map(|name| name.text).filter(|name| !name.is_empty()),
                     "model" => inline = Some(node).filter(|node| !node.is_null()),
                     "model_file" => named = Some(node).filter(|node| !node.is_null()),
+                    "invariants" => claims.invariants = Claims::list(node, "invariants")?,
+                    "assumptions" => claims.assumptions = Claims::list(node, "assumptions")?,
                     "tests" => {
                         tests = node
                             .list("tests")?
@@ -99,7 +105,7 @@ impl TestFile {
                     _ => {}
                 }
             }
-            let (model, schema) = match (inline, named) {
+            let model = match (inline, named) {
                 (Some(node), _) => inline_schema(node, text)?,
                 (None, Some(node)) => {
                     let Text { line, text: file } = node.text("model_file")?;
@@ -109,7 +115,7 @@ impl TestFile {
                     };
                     let (model, path) = model_file::load(environment.files, folder, &file).map_err(refuse)?;
                     let schema = model_file::compile(&model, &path).map_err(|problem| problem.in_file(&path))?;
-                    (model, schema)
+                    LoadedSchema::from_model(schema, model, ModelPlace::File(path))
                 }
                 (None, None) => {
                     return Err(ValidationProblem::whole("there is no model; give `model` or `model_file`"));
@@ -119,28 +125,24 @@ impl TestFile {
             let mut seen = HashSet::new();
             let kept: Vec<bool> = tuples.iter().map(|it| seen.insert(&it.tuple) || it.file.is_none()).collect();
             let tuples = tuples.into_iter().zip(kept).filter_map(|(it, is_kept)| is_kept.then_some(it)).collect();
-            Ok(Self { name: store, model, schema, tuples, tests })
+            Ok(Self { name: store, model, tuples, tests, claims })
         })
     }
 }
 
 /// Compiles a model that is in the file itself.
-fn inline_schema(node: Node<'_>, file: &str) -> Result<(Model, Schema), ValidationProblem> {
+fn inline_schema(node: Node<'_>, file: &str) -> Result<LoadedSchema, ValidationProblem> {
     let Text { line, text } = node.text("model")?;
     // YAML indents and folds the text, so search for the line with its first word.
     let first = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default().trim();
     let before = text.lines().take_while(|line| line.trim().is_empty()).count();
     let found = file.lines().skip(line.saturating_sub(1)).take(1_000).position(|line| line.trim() == first);
-    let begin = found.map_or(line, |place| (line + place).saturating_sub(before));
-    let at = |error: &quorate_core::schema::SchemaError| {
-        let problem = model_file::wrong(error);
-        // A quoted text can have more lines than it occupies in the file.
-        let last = node.end_line().saturating_sub(1).max(line);
-        ValidationProblem { line: Some((begin + error.start.line - 1).clamp(1, last)), ..problem }
-    };
+    let first_line = found.map_or(line, |place| (line + place).saturating_sub(before));
+    let place = ModelPlace::Inline { first_line, last_line: node.end_line().saturating_sub(1).max(line) };
+    let at = |error: &SchemaError| place.problem(None, error.start, &error.message);
     let model = Model::read(&text).map_err(|error| at(&error))?;
     let schema = model.compile_new().map_err(|error| at(&error.error))?;
-    Ok((model, schema))
+    Ok(LoadedSchema::from_model(schema, model, place))
 }
 
 /// Adds the tuples in `node` if `name` is one of the names for tuples. Returns whether it is.

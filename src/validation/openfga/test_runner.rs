@@ -1,6 +1,7 @@
 //! Compares the expected results of tests with the actual ones.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
@@ -8,19 +9,24 @@ use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef};
 
 use super::test_file::{Checks, LookupQuery, LookupTest, Test, TestFile};
 use super::tuples::LocatedTuple;
+use crate::checks::{add_failure, check_text, explain};
 use crate::sandbox::{RefusedTuple, Sandbox};
-use crate::{Counts, Environment, ValidationProblem};
+use crate::text_format::relationship_syntax::NamingRules;
+use crate::{Counts, Environment, Report, ValidationProblem};
 
-/// Runs each test with the shared tuples and its own, and adds to `problems`. Fails if these tuples are invalid.
+/// Runs `check` with the shared tuples and each test with its own too, and adds to `report`. Fails if tuples are invalid.
 pub(super) fn run(
     environment: &Environment<'_>,
-    document: TestFile,
-    problems: &mut Vec<ValidationProblem>,
+    document: &TestFile,
+    check: Option<&str>,
+    report: &mut Report,
 ) -> Result<Counts, ValidationProblem> {
-    let TestFile { schema, tuples, tests, .. } = document;
-    let mut sandbox = Sandbox::new(environment, schema);
-    add(&mut sandbox, &tuples)?;
-    for test in &tests {
+    let TestFile { model, tuples, tests, .. } = document;
+    let mut sandbox = Sandbox::new(environment, Arc::clone(&model.schema));
+    add(&mut sandbox, tuples)?;
+    report.check = check.map(|text| explain(&sandbox, NamingRules::Any, text, someone));
+    let problems = &mut report.problems;
+    for test in tests {
         environment.in_time()?;
         add(&mut sandbox, &test.tuples)?;
         for checks in &test.checks {
@@ -83,7 +89,8 @@ fn assert_all(
             };
             let with = if context.is_empty() { String::new() } else { format!(" with {context}") };
             let message = format!("{}{object}#{relation}@{user}{with}: expected {allowed}, {found}", heading(test));
-            problems.push(ValidationProblem::at_line(*line, message));
+            let check = test.tuples.is_empty().then(|| check_text(object, relation, user, context));
+            add_failure(sandbox, &item, check, ValidationProblem::at_line(*line, message), problems);
         }
     }
     Ok(())

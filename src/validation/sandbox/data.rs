@@ -6,13 +6,18 @@ use std::ops::ControlFlow;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine;
 use quorate_core::engine::{
-    BatchContext, Budget, CancelToken, CheckContext, CheckItem, LookupBudget, Plan, ResourceLookup, ResourceQuestion,
-    SubjectLookup, SubjectQuestion, Verdict,
+    BatchContext, Budget, CancelToken, CheckContext, CheckItem, Explanation, ExplanationLimits, LookupBudget, Plan,
+    ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion, Verdict,
 };
 use quorate_core::graph::GraphView;
-use quorate_core::model::{Decision, Error, ErrorCode, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs};
+use quorate_core::model::{
+    Decision, Error, ErrorCode, ObjectId, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs, limits,
+};
 use quorate_core::schema::{Call, Member};
 use quorate_core::store::TupleReader as _;
+
+/// As for a check on a node.
+const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
 
 /// A schema and relationships at one time, for one question.
 pub(super) struct SandboxData<'a> {
@@ -31,6 +36,21 @@ impl SandboxData<'_> {
         let tuples = self.tuples;
         let budget = Budget::on_behalf_of(self.cancel_token.clone());
         Ok(engine::check(plan, tuples, resource, permission, subject, &check_context, &budget)?.decision)
+    }
+
+    /// Answers one check, and says why.
+    pub(super) fn explain(&self, item: &CheckItem) -> Result<(Decision, Explanation), Error> {
+        let budget = Budget::on_behalf_of(self.cancel_token.clone());
+        let (outcome, explanation) = engine::explain(
+            self.plan,
+            self.tuples,
+            item,
+            self.now.into(),
+            &SuspendedSubjects::NONE,
+            &budget,
+            EXPLANATION_LIMITS,
+        )?;
+        Ok((outcome.decision, explanation))
     }
 
     /// The objects on which a subject has a relation or permission, in the order of their ids.

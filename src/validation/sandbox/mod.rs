@@ -13,7 +13,7 @@ pub use data::ObjectRelation;
 use data::SandboxData;
 pub use membership::{Membership, WildcardException};
 use quorate_core::caveat::{Caveat, CaveatContext, ParameterType};
-use quorate_core::engine::{CheckItem, Plan, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, Explanation, Plan, ResourceQuestion, SubjectQuestion};
 use quorate_core::graph::{GraphFull, GraphRevision, GraphView, GraphWriter, RelationSet};
 use quorate_core::model::{CaveatName, Decision, Error, ErrorCode, ObjectId, Revision, Tuple, limits};
 use quorate_core::schema::Schema;
@@ -42,11 +42,11 @@ pub struct RefusedTuple {
 
 impl<'a> Sandbox<'a> {
     /// Creates a sandbox without relationships.
-    pub fn new(environment: &'a Environment<'a>, schema: Schema) -> Self {
+    pub fn new(environment: &'a Environment<'a>, schema: Arc<Schema>) -> Self {
         let reached = GraphRevision::default();
         let mut writer = GraphWriter::new(RelationSet::all(), reached.clone());
         let view = publish(&mut writer, &reached);
-        Self { environment, plan: Plan::new(Arc::new(schema)), writer, reached, view }
+        Self { environment, plan: Plan::new(schema), writer, reached, view }
     }
 
     /// Adds `tuples`, which must be new, and allowed by the schema. After an error, the sandbox must not be used.
@@ -121,6 +121,11 @@ impl<'a> Sandbox<'a> {
     /// Answers one check.
     pub fn check(&self, item: &CheckItem) -> Result<Decision, Error> {
         self.ask(|facts| facts.check(item))
+    }
+
+    /// Answers one check, and says why.
+    pub fn explain(&self, item: &CheckItem) -> Result<(Decision, Explanation), Error> {
+        self.ask(|facts| facts.explain(item))
     }
 
     /// Returns all members of a relation or permission, with the relations that name them. After

@@ -1,0 +1,128 @@
+//! An example that refutes a claim, as texts that `quorate validate` reads again.
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{Language, ObjectRef, RelationName, SubjectRef, Tuple};
+use quorate_core::schema::Schema;
+use quorate_prover::Example;
+use serde_json::{Map, Value, json};
+
+use crate::checks::{check_text, relationship_text};
+
+/// A subject, a resource, and all relationships that it takes to refute a claim about them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Counterexample {
+    /// The object that is asked about.
+    pub resource: ObjectRef,
+    /// Who asks.
+    pub subject: SubjectRef,
+    /// The relationships that the schema, or the newer of two, does not accept.
+    pub unaccepted: Vec<String>,
+    /// Whether the subject is a userset that no relation accepts, and the claim is proved for all other subjects.
+    pub only_unaccepted_usersets: bool,
+    tuples: Vec<Tuple>,
+    context: CaveatContext,
+    /// Relations and permissions of the resource, and whether that schema gives them to the subject.
+    answers: Vec<(RelationName, bool)>,
+}
+
+impl Counterexample {
+    pub(super) fn new(example: Example, schema: &Schema, answers: Vec<(RelationName, bool)>) -> Self {
+        let Example { resource, subject, relationships: tuples, context, is_only_for_unaccepted_usersets } = example;
+        let unaccepted =
+            tuples.iter().filter(|tuple| schema.check_tuple(tuple).is_err()).map(relationship_text).collect();
+        Self {
+            resource,
+            subject,
+            unaccepted,
+            only_unaccepted_usersets: is_only_for_unaccepted_usersets,
+            tuples,
+            context,
+            answers,
+        }
+    }
+
+    /// `user:ann on document:d`, with the context if there is one.
+    #[must_use]
+    pub fn question(&self) -> String {
+        let with = self.context().map(|context| format!(" with {context}")).unwrap_or_default();
+        format!("{} on {}{with}", self.subject, self.resource)
+    }
+
+    /// The relationships, in the text form.
+    #[must_use]
+    pub fn relationships(&self) -> Vec<String> {
+        self.tuples.iter().map(relationship_text).collect()
+    }
+
+    /// The context of the checks as JSON, if they need one.
+    #[must_use]
+    pub fn context(&self) -> Option<String> {
+        (!self.context.is_empty()).then(|| self.context.to_json_text())
+    }
+
+    /// The checks that are allowed, or those that are denied, as assertions are written.
+    #[must_use]
+    pub fn checks(&self, allowed: bool) -> Vec<String> {
+        let names = self.answers.iter().filter(|(_, answer)| *answer == allowed);
+        names.map(|(name, _)| check_text(&self.resource, name, &self.subject, &self.context)).collect()
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "resource": self.resource.to_string(),
+            "subject": self.subject.to_string(),
+            "context": object(&self.context.to_json_text()),
+            "relationships": self.relationships(),
+            "allowed": self.checks(true),
+            "denied": self.checks(false),
+            "unaccepted": self.unaccepted,
+            "only_unaccepted_usersets": self.only_unaccepted_usersets,
+        })
+    }
+
+    /// The lines of YAML that make a test of it, in a file of this language.
+    pub(super) fn test(&self, language: Language) -> Vec<String> {
+        let mut lines =
+            vec!["# As the schema answers now: turn the answer that is wrong into its opposite.".to_owned()];
+        match language {
+            Language::Spicedb => self.add_assertions(&mut lines),
+            Language::Openfga => self.add_openfga_test(&mut lines),
+        }
+        lines
+    }
+
+    fn add_assertions(&self, lines: &mut Vec<String>) {
+        lines.push("relationships: |-".to_owned());
+        lines.extend(self.relationships().iter().map(|text| format!("  {text}")));
+        lines.push("assertions:".to_owned());
+        for (list, checks) in [("assertTrue", self.checks(true)), ("assertFalse", self.checks(false))] {
+            lines.extend((!checks.is_empty()).then(|| format!("  {list}:")));
+            lines.extend(checks.iter().map(|check| format!("    - '{}'", check.replace('\'', "''"))));
+        }
+    }
+
+    /// JSON is valid YAML, and quotes whatever a name contains.
+    fn add_openfga_test(&self, lines: &mut Vec<String>) {
+        lines.extend(["tests:", "  - tuples:"].map(str::to_owned));
+        for Tuple { key, qualifiers } in &self.tuples {
+            let mut tuple = json!({ "user": key.subject.to_string(), "relation": key.relation.as_str(), "object": key.resource.to_string() });
+            if let Some(caveat) = &qualifiers.caveat {
+                tuple["condition"] = json!({ "name": caveat.name, "context": object(&caveat.context_json) });
+            }
+            lines.push(format!("      - {tuple}"));
+        }
+        let assertions: Map<_, _> =
+            self.answers.iter().map(|(name, allowed)| (name.to_string(), json!(allowed))).collect();
+        let mut check =
+            json!({ "user": self.subject.to_string(), "object": self.resource.to_string(), "assertions": assertions });
+        if let Some(context) = self.context() {
+            check["context"] = object(&context);
+        }
+        lines.extend(["    check:".to_owned(), format!("      - {check}")]);
+    }
+}
+
+/// The object in a context's JSON, which is an empty text if there are no values.
+fn object(json: &str) -> Value {
+    Value::Object(serde_json::from_str(json).unwrap_or_default())
+}

@@ -1,0 +1,160 @@
+//! The `invariants` and `assumptions` of a file. An invariant that is not proved is a problem, whatever the reason.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::engine::CheckItem;
+use quorate_core::model::{Decision, RelationName};
+use quorate_core::schema::{Implication, Rewrite, Schema};
+use quorate_prover::{Budget, Example};
+use serde_json::{Value, json};
+
+use super::{Counterexample, Judgement};
+use crate::loaded_schema::LoadedSchema;
+use crate::sandbox::Sandbox;
+use crate::yaml::{Node, Text};
+use crate::{Environment, Evidence, Report, ValidationProblem};
+
+/// The maximum number of items in each of the two lists.
+const MAX_CLAIMS: usize = 1_000;
+
+/// What a file says about all data, as it is written.
+#[derive(Debug, Default)]
+pub(crate) struct Claims {
+    pub(crate) invariants: Vec<Text>,
+    pub(crate) assumptions: Vec<Text>,
+}
+
+impl Claims {
+    /// The items of the list under the name `what`. Without quotation marks, YAML takes `type: A => B` for a mapping.
+    pub(crate) fn list(node: Node<'_>, what: &str) -> Result<Vec<Text>, ValidationProblem> {
+        let refuse = |item: Node<'_>| item.problem(format!("write each item of {what} as `type: A => B`"));
+        let mut claims = Vec::new();
+        for item in node.list(what)? {
+            if let Ok(text) = item.text(what) {
+                claims.push(text);
+                continue;
+            }
+            for (name, sides) in
+                item.members(what).ok().filter(|members| !members.is_empty()).ok_or_else(|| refuse(item))?
+            {
+                let sides = sides.text(what).map_err(|_| refuse(item))?;
+                claims.push(Text { line: name.line, text: format!("{}: {}", name.text, sides.text) });
+            }
+        }
+        if claims.len() > MAX_CLAIMS {
+            return Err(node.problem(format!("there are more than {MAX_CLAIMS} {what}; split the file")));
+        }
+        Ok(claims)
+    }
+}
+
+/// An invariant with its answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JudgedInvariant {
+    /// Its line in the validated file.
+    pub line: usize,
+    /// `type: A => B`.
+    pub text: String,
+    /// Whether it holds.
+    pub judgement: Judgement,
+}
+
+impl JudgedInvariant {
+    /// The invariant and its answer as JSON.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let mut object = self.judgement.json();
+        object["line"] = json!(self.line);
+        object["text"] = json!(self.text);
+        object
+    }
+}
+
+/// Judges the invariants, and adds to `report`.
+pub(crate) fn judge(environment: &Environment<'_>, loaded: &LoadedSchema, claims: &Claims, report: &mut Report) {
+    let assumptions = read(loaded, &claims.assumptions, "assumption", &mut report.problems);
+    let invariants = read(loaded, &claims.invariants, "invariant", &mut report.problems);
+    // Without one of the assumptions, examples would mislead.
+    if invariants.is_empty() || assumptions.len() < claims.assumptions.len() {
+        return;
+    }
+    report.assumptions = assumptions.len();
+    let assumptions: Vec<Implication> = assumptions.into_iter().map(|(_, assumption)| assumption).collect();
+    let (texts, invariants): (Vec<&Text>, Vec<Implication>) = invariants.into_iter().unzip();
+    let budget = Budget::default().on_behalf_of(environment.proofs());
+    let verdicts = quorate_prover::judge(&loaded.schema, &invariants, &assumptions, &budget).verdicts;
+    let describing = environment.proofs();
+    for ((Text { line, text }, invariant), verdict) in texts.into_iter().zip(&invariants).zip(verdicts) {
+        let judgement = Judgement::from_verdict(verdict, |example| {
+            let answers =
+                if describing.waits() { answers(environment, &loaded.schema, invariant, &example) } else { Vec::new() };
+            Counterexample::new(example, &loaded.schema, answers)
+        });
+        let text = text.trim().to_owned();
+        let problem = ValidationProblem::at_line(*line, format!("invariant `{text}`: {}", judgement.in_words()));
+        report.problems.extend(match &judgement {
+            Judgement::Proved => None,
+            Judgement::Example(example) => {
+                Some(problem.with_evidence(Evidence { test: example.test(loaded.language()), ..Evidence::default() }))
+            }
+            Judgement::Bounded { .. } | Judgement::NotJudged { .. } => Some(problem),
+        });
+        report.invariants.push(JudgedInvariant { line: *line, text, judgement });
+    }
+}
+
+/// The valid ones of `claims`. The others are added to `problems`.
+fn read<'a>(
+    loaded: &LoadedSchema,
+    claims: &'a [Text],
+    what: &str,
+    problems: &mut Vec<ValidationProblem>,
+) -> Vec<(&'a Text, Implication)> {
+    if claims.is_empty() {
+        return Vec::new();
+    }
+    let texts: Vec<&str> = claims.iter().map(|claim| claim.text.trim()).collect();
+    let mut valid = Vec::new();
+    for (claim, read) in claims.iter().zip(loaded.implications(&texts)) {
+        match read {
+            Ok(implication) => valid.push((claim, implication)),
+            Err(error) => {
+                let message =
+                    format!("{what} `{:.200}`, character {}: {}", claim.text.trim(), error.start.column, error.message);
+                problems.push(ValidationProblem::at_line(claim.line, message));
+            }
+        }
+    }
+    valid
+}
+
+/// What the schema answers in `example` for the relations and permissions that `invariant` names on the resource itself.
+fn answers(
+    environment: &Environment<'_>,
+    schema: &Arc<Schema>,
+    invariant: &Implication,
+    example: &Example,
+) -> Vec<(RelationName, bool)> {
+    let mut sandbox = Sandbox::new(environment, Arc::clone(schema));
+    if sandbox.add(example.relationships.iter()).is_err() {
+        return Vec::new();
+    }
+    let mut seen = BTreeSet::new();
+    let leaves = invariant.premise.leaves().into_iter().chain(invariant.conclusion.leaves());
+    let names = leaves.filter_map(|leaf| if let Rewrite::Computed(name) = leaf { Some(name) } else { None });
+    let answer = |name: &RelationName| {
+        let item = CheckItem {
+            resource: example.resource.clone(),
+            permission: name.clone(),
+            subject: example.subject.clone(),
+            context: example.context.clone(),
+        };
+        match sandbox.check(&item).ok()? {
+            Decision::Allowed => Some((item.permission, true)),
+            Decision::Denied => Some((item.permission, false)),
+            Decision::Conditional { .. } => None,
+        }
+    };
+    names.filter(|name| seen.insert(*name)).filter_map(answer).collect()
+}

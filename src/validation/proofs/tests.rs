@@ -1,0 +1,140 @@
+//! Whole files with invariants, comparisons, and schemas that get warnings.
+
+use std::path::Path;
+use std::time::Instant;
+
+use quorate_core::engine::CancelToken;
+use quorate_core::model::Decision;
+
+use crate::*;
+
+const SCHEMA: &str = "definition user {}
+definition org { relation member: user }
+definition doc {
+  relation org: org
+  relation owner: user
+  relation banned: user
+  permission edit = owner
+  permission view = edit - banned
+}";
+const MODEL: &str = "model
+  schema 1.1
+type user
+type doc
+  relations
+    define owner: [user with late]
+    define banned: [user]
+    define view: owner but not banned
+condition late(hour: int) { hour > 20 }";
+
+fn answer(name: &str, text: &str, questions: &Questions) -> Report {
+    let files = SentFiles::from_files(&[("s.zed", SCHEMA), ("m.fga", MODEL)]);
+    validate_and_answer(&Environment::from_files(&files), Path::new(name), text, questions)
+}
+
+fn report(name: &str, text: &str) -> Report {
+    answer(name, text, &Questions::default())
+}
+
+#[test]
+fn an_example_against_an_invariant_is_a_test_that_runs() {
+    for (name, head, invariant, checks) in [
+        ("a.yaml", "schemaFile: s.zed", "doc: edit => view", Counts::Validation { assertions: 2, expectations: 0 }),
+        ("a.fga.yaml", "model_file: m.fga", "doc: owner => view", Counts::Tests { tests: 1, checks: 2, lists: 0 }),
+    ] {
+        let found = report(name, &format!("{head}\ninvariants:\n  - 'doc: view => owner'\n  - {invariant}"));
+        let [holds, fails] = &found.invariants[..] else { panic!("{found:?}") };
+        let Judgement::Example(example) = &fails.judgement else { panic!("{found:?}") };
+        assert!(holds.judgement.is_proved() && example.relationships().len() == 2, "{found:?}");
+        assert_eq!((example.checks(true).len(), example.checks(false).len()), (1, 1));
+        let [problem] = &found.problems[..] else { panic!("{found:?}") };
+        assert_eq!(problem.line, Some(4));
+        let pasted = report(name, &format!("{head}\n{}", problem.evidence_lines().join("\n")));
+        assert_eq!((pasted.problems, pasted.counts), (Vec::new(), Some(checks)));
+    }
+}
+
+#[test]
+fn an_assumption_limits_the_data() {
+    let text = "schemaFile: s.zed\ninvariants: ['doc: view => org->member']\n";
+    assert_eq!(report("a.yaml", text).invariants[0].json()["answer"], "example");
+    let found = report("a.yaml", &format!("{text}assumptions: ['doc: owner => org->member']"));
+    assert!(
+        found.problems.is_empty() && found.invariants[0].judgement.is_proved() && found.assumptions == 1,
+        "{found:?}"
+    );
+}
+
+#[test]
+fn a_claim_that_cannot_be_read_is_a_problem_of_its_line() {
+    for (tail, expected) in [
+        ("invariants:\n  - doc: veiw => nil", "invariant `doc: veiw => nil`, character 6: "),
+        ("invariants:\n  - 7", "write each item of invariants as"),
+        ("invariants:\n  - {}", "write each item of invariants as"),
+        (
+            "assumptions:\n  - owner => nil\ninvariants: ['doc: view => nil']",
+            "assumption `owner => nil`, character 7: ",
+        ),
+    ] {
+        let found = report("a.yaml", &format!("schemaFile: s.zed\n{tail}"));
+        let [problem] = &found.problems[..] else { panic!("{found:?}") };
+        assert!(
+            problem.line == Some(3) && problem.message.starts_with(expected) && found.invariants.is_empty(),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn an_invariant_without_time_for_its_proof_fails() {
+    let files = SentFiles::from_files(&[("s.zed", SCHEMA)]);
+    let environment =
+        Environment { cancel_token: Some(CancelToken::until(Instant::now())), ..Environment::from_files(&files) };
+    let found = validate(&environment, Path::new("a.yaml"), "schemaFile: s.zed\ninvariants: ['doc: view => edit']");
+    assert_eq!(found.invariants[0].json()["reason"], "OUT_OF_BUDGET");
+    assert!(
+        found.problems.iter().any(|problem| problem.line == Some(2) && problem.message.contains("not judged")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn questions_are_answered_and_fail_no_file() {
+    let text = "schemaFile: s.zed\nrelationships: doc:1#owner@user:ann";
+    let ask = |check: &str, old: &str| {
+        let found =
+            answer("a.yaml", text, &Questions { check: Some(check.to_owned()), compare_with: Some(old.to_owned()) });
+        assert_eq!(found.problems, []);
+        (found.check.expect("it was asked"), found.comparison.expect("it was asked"))
+    };
+    let (check, comparison) = ask("doc:1#view@user:ann", &SCHEMA.replace("edit - banned", "edit"));
+    assert_eq!(check.expect("valid").decision, Decision::Allowed);
+    let members = comparison.expect("valid").members;
+    let [view] = &members.iter().filter(|member| !member.is_same()).collect::<Vec<_>>()[..] else {
+        panic!("{members:?}")
+    };
+    let Judgement::Example(loss) = &view.losses else { panic!("{view:?}") };
+    assert!(view.full_name() == "doc#view" && view.gains.is_proved() && loss.checks(false).len() == 1, "{view:?}");
+    let (check, comparison) = ask("doc:1#veiw@user:ann", "definition {");
+    assert!(check.is_err() && comparison.is_err());
+}
+
+#[test]
+fn what_only_a_proof_finds_is_a_warning_at_its_place() {
+    let schema = |view: &str| SCHEMA.replace("edit - banned", view);
+    let model = MODEL.replace("owner but not banned", "(owner but not banned) and banned");
+    for (name, text, expected) in [
+        ("s.zed", schema("owner - edit"), "s.zed:8: schema, column 3: nobody can have `doc#view`"),
+        (
+            "s.zed",
+            schema("edit + (owner & banned)"),
+            "s.zed:8: schema, column 29: `owner & banned` in `doc#view` never matters",
+        ),
+        ("m.fga", model, "m.fga:8: model, column 12: nobody can have `doc#view`"),
+    ] {
+        let found = report(name, &text);
+        let [warning] = &found.warnings[..] else { panic!("{found:?}") };
+        assert!(found.problems.is_empty() && warning.at(Path::new(name)).starts_with(expected), "{found:?}");
+    }
+    assert_eq!(report("s.zed", SCHEMA).warnings, []);
+}
