@@ -65,6 +65,7 @@ mod recover;
 mod regions;
 mod restrictions;
 mod rocksdb_compiler;
+mod schema_proofs;
 mod schema_versions;
 mod serve_testing;
 mod shadow;

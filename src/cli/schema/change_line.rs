@@ -66,6 +66,11 @@ impl ChangeLine {
         })
     }
 
+    /// The relation or permission that it concerns, as `document#viewer`.
+    pub(super) fn member(&self) -> Option<&str> {
+        matches!(self.kind, "relation" | "permission" | "subject type").then_some(self.name.as_str())
+    }
+
     /// Converts the change to a JSON object.
     pub(super) fn to_json(&self) -> Value {
         let change = match self.sign {

@@ -2,10 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate::schema::diff;
+use serde_json::json;
+
+use super::change_line::ChangeLine;
+use super::comparison::{self, Comparison};
+use super::requirement::RequirementArgs;
 use super::{versions, write_plan};
+use crate::api::from_planned;
 use crate::connection::ConnectionArgs;
 use crate::failure::{Exit, Failure};
-use crate::output::note;
+use crate::model::SchemaVersionId;
+use crate::output::{Output, note};
 use crate::schema_file;
 
 const EXAMPLES: &str = "\
@@ -13,37 +21,93 @@ Examples:
   quorate schema diff schema.zed
   quorate schema diff --json schema.zed
   quorate schema diff model.fga --store acme              an OpenFGA model
+  quorate schema diff old.zed new.zed                     two files; needs no cluster
+  quorate schema diff old.zed new.zed --no-gains          for CI
   quorate schema diff 41-9f2c0a1b 58-03be77d0             two versions, as `schema versions` lists them
 
-Nothing is written. The exit code is 0 even if there are conflicts; `schema write --dry-run` fails in that case.";
+Below the changes, each permission has what it allows and denies beside the older schema, for all data: proved, shown by an \
+example, without an example up to a size, or not judged.
+
+Nothing is written. The exit code is 1 if what --no-gains or --same requires is not proved. It is 0 even if there are conflicts; \
+`schema write --dry-run` fails in that case.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DiffArgs {
-    /// File with the schema, with its imports (- is standard input); or the first of two versions to compare
+    /// File with the schema, with its imports (- is standard input); or the older of two files or versions
     #[arg(value_name = "FILE|VERSION")]
     file: PathBuf,
-    /// The second version to compare
-    #[arg(value_name = "VERSION")]
-    to: Option<String>,
+    /// The newer file or version
+    #[arg(value_name = "FILE|VERSION")]
+    to: Option<PathBuf>,
+    #[command(flatten)]
+    requirement: RequirementArgs,
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: DiffArgs) -> Result<Exit, Failure> {
-    if let Some(to) = &args.to {
-        if let Some(file) = [args.file.as_path(), Path::new(to)].into_iter().find(|path| path.is_file()) {
-            let message = format!("{} is a file: only stored versions can be compared with each other", file.display());
-            return Err(Failure::usage(message).hint(format!(
-                "`quorate schema diff {}` compares it with the active schema, and `quorate schema versions` lists the \
-                 versions",
-                file.display()
-            )));
+    let Some(to) = &args.to else {
+        let source = schema_file::load(&args.file)?;
+        if source.is_empty() {
+            note(format_args!("{} has no definitions: writing it would remove the whole schema", args.file.display()));
         }
-        return versions::diff(connection, &args.file.to_string_lossy(), to).await;
+        let plan = write_plan::ask(connection, &source).await?;
+        let compared = Comparison::with_active(connection, &source).await;
+        plan.print(connection.json, compared.as_ref())?;
+        return conclude(&args.requirement, compared);
+    };
+    let (changes, compared) = if are_files(&args.file, to)? {
+        let (changes, comparison) = files(&args.file, to).await?;
+        (changes, Ok(comparison))
+    } else {
+        versions::diff(connection, &args.file.to_string_lossy(), &to.to_string_lossy()).await?
+    };
+    let mut output = Output::new();
+    if connection.json {
+        output.json(&json!({
+            "from": args.file.to_string_lossy(), "to": to.to_string_lossy(),
+            "changes": changes.iter().map(ChangeLine::to_json).collect::<Vec<_>>(),
+            "comparison": comparison::json(compared.as_ref()),
+        }))?;
+    } else {
+        comparison::lines(&changes, compared.as_ref()).iter().try_for_each(|line| output.line(line))?;
     }
-    let source = schema_file::load(&args.file)?;
-    if source.is_empty() {
-        note(format_args!("{} has no definitions: writing it would remove the whole schema", args.file.display()));
+    output.flush()?;
+    conclude(&args.requirement, compared)
+}
+
+/// Only a requirement makes the comparison matter for the exit code.
+pub(super) fn conclude(requirement: &RequirementArgs, compared: Result<Comparison, Failure>) -> Result<Exit, Failure> {
+    if requirement.is_given() {
+        requirement.check(&compared?)?;
     }
-    write_plan::ask(connection, &source).await?.print(connection.json)?;
     Ok(Exit::Done)
+}
+
+/// Whether two arguments name files, and not versions.
+fn are_files(from: &Path, to: &Path) -> Result<bool, Failure> {
+    let is_input = |path: &Path| path == Path::new("-");
+    let is_file = |path: &Path| is_input(path) || (path.exists() && !path.is_dir());
+    let is_version = |path: &Path| !is_file(path) && path.to_string_lossy().parse::<SchemaVersionId>().is_ok();
+    if is_input(from) && is_input(to) {
+        return Err(Failure::usage("only one of the two schemas can come from standard input"));
+    }
+    let Some(file) = [from, to].into_iter().find(|path| is_file(path)) else { return Ok(false) };
+    if is_version(from) || is_version(to) {
+        let message = format!("{} is a file: compare two files, or two stored versions", file.display());
+        return Err(Failure::usage(message).hint(format!(
+            "`quorate schema diff {}` compares it with the active schema, and `quorate schema show VERSION` prints a version",
+            file.display()
+        )));
+    }
+    Ok(true)
+}
+
+async fn files(from: &Path, to: &Path) -> Result<(Vec<ChangeLine>, Comparison), Failure> {
+    let compile = |path: &Path| schema_file::load(path)?.compile().map_err(|failure| failure.at(path.display()));
+    let (_, old) = compile(from)?;
+    let (language, new) = compile(to)?;
+    let changes = diff(&old, &new).map_err(|error| Failure::new(error.message))?;
+    let changes =
+        changes.into_iter().filter_map(|change| ChangeLine::from_planned(&from_planned(change, language))).collect();
+    Ok((changes, Comparison::of(old, new, None).await?))
 }

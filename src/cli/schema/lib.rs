@@ -4,7 +4,10 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod change_line;
+mod comparison;
 mod diff;
+mod large_stack;
+mod requirement;
 mod rollout;
 mod schema_file;
 mod shadow;
@@ -19,8 +22,8 @@ use quorate::text_format::{file_kind, line_reader, relationship_syntax};
 use quorate::{api, clock, engine, model, service, text_format, validation, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::{
-    await_enforced, connection, consistency, failure, idempotency_key, input_file, output, past, text_file,
-    write_record,
+    await_enforced, connection, consistency, failure, idempotency_key, input_file, output, past, store_schema,
+    text_file, write_record,
 };
 pub use validate::ValidateArgs;
 
@@ -40,7 +43,7 @@ pub struct SchemaArgs {
 enum SchemaCommand {
     /// Replace the schema
     Write(write::WriteArgs),
-    /// Show what a schema would change, and conflicts with existing relationships; or compare two versions
+    /// Show what a schema would change, allow and deny, and conflicts with relationships; or compare two files or versions
     Diff(diff::DiffArgs),
     /// Print the schema
     #[command(after_help = write::READ_EXAMPLES)]

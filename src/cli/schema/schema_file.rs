@@ -2,31 +2,29 @@
 
 use std::path::Path;
 
-use quorate::schema::spicedb;
 use quorate::schema::spicedb::Imported;
+use quorate::schema::{Schema, spicedb};
 
+use crate::clock::wall_clock;
 use crate::failure::Failure;
 use crate::file_kind::FileKind;
 use crate::input_file;
-use crate::model::limits;
-use crate::text_file;
+use crate::model::{Language, limits};
 use crate::text_file::Disk;
-use crate::validation::{OpenfgaFileKind, model_text, openfga_kind, with_imports};
+use crate::validation::{Environment, OpenfgaFileKind, model_text, openfga_kind, validate, with_imports};
+use crate::{store_schema, text_file};
 
 /// A schema as one text, with the origin of its parts.
 #[derive(Debug)]
 pub(super) struct LoadedSchema {
     pub(super) text: String,
+    /// The content of its first file, which may have been a pipe.
+    written: String,
     /// `None` without imports: then positions in the text are positions in the file.
     imported: Option<Imported>,
 }
 
 impl LoadedSchema {
-    /// A schema without imports.
-    pub(super) fn alone(text: String) -> Self {
-        Self { text, imported: None }
-    }
-
     /// The origin of `line`: the file, relative to the folder of the first one, and the line in it. `None` without
     /// imports.
     fn origin_of(&self, line: usize) -> Option<(&str, usize)> {
@@ -38,15 +36,16 @@ impl LoadedSchema {
         spicedb::parse(&self.text).is_ok_and(|schema| schema.definitions.is_empty() && schema.caveats.is_empty())
     }
 
+    /// The compiled schema, and its language.
+    pub(super) fn compile(&self) -> Result<(Language, Schema), Failure> {
+        store_schema::parse(&self.text).map_err(|error| self.locate(Failure::new(error.to_string())))
+    }
+
     /// What is probably a mistake in the schema, which is that of `file`: one line for each. Nothing for an invalid schema.
     pub(super) fn warnings(&self, file: &Path) -> Vec<String> {
-        let Ok(schema) = spicedb::parse(&self.text) else { return Vec::new() };
-        let warnings = spicedb::warnings(&self.text, &schema).into_iter().map(|warning| {
-            let origin = self.origin_of(warning.start.line).map(|(name, line)| (file.with_file_name(name), line));
-            let (file, line) = origin.unwrap_or_else(|| (file.to_owned(), warning.start.line));
-            format!("{}:{line}: schema, column {}: {}", file.display(), warning.start.column, warning.message)
-        });
-        warnings.collect()
+        let environment = Environment { files: &Disk, now: wall_clock(), cancel_token: None };
+        let warnings = validate(&environment, file, &self.written).warnings;
+        warnings.iter().map(|warning| warning.at(warning.file.as_deref().unwrap_or(file))).collect()
     }
 
     /// Adds the file and line of the error to `failure`, if the schema has imports.
@@ -69,14 +68,14 @@ pub(super) fn load(file: &Path) -> Result<LoadedSchema, Failure> {
         .map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
     // Check the model here, where the names of its files are known, and before there is a schema.
     if let Some(kind) = openfga_kind(file, &text) {
-        return model(kind, file, &text).map(LoadedSchema::alone);
+        return Ok(LoadedSchema { text: model(kind, file, &text)?, written: text, imported: None });
     }
     match FileKind::from_file(file, &text) {
         Some(FileKind::Schema) | None => {}
         Some(other) => return Err(input_file::misplaced(other, file, "a schema")),
     }
-    let imported = with_imports(&Disk, file, text).map_err(|error| Failure::new(error.to_string()))?;
-    Ok(LoadedSchema { text: imported.text.clone(), imported: Some(imported) })
+    let imported = with_imports(&Disk, file, text.clone()).map_err(|error| Failure::new(error.to_string()))?;
+    Ok(LoadedSchema { text: imported.text.clone(), written: text, imported: Some(imported) })
 }
 
 /// Returns the model in a file of this kind, validated and as one text.
@@ -127,7 +126,8 @@ mod tests {
         for (text, is_empty) in
             [("", true), ("// made by nobody\n", true), ("definition user {}", false), ("oops", false)]
         {
-            assert_eq!(LoadedSchema::alone(text.to_owned()).is_empty(), is_empty, "{text:?}");
+            write("top/short.zed", text);
+            assert_eq!(load("short.zed").expect("there").is_empty(), is_empty, "{text:?}");
         }
     }
 

@@ -1,8 +1,10 @@
 //! `quorate schema versions` and `quorate schema show`.
 
+use quorate::schema::Schema;
 use serde_json::json;
 
 use super::change_line::ChangeLine;
+use super::comparison::Comparison;
 use super::rollout::to_text;
 use super::version_state::{IN_FORCE, print_version_state};
 use crate::await_enforced::AwaitArgs;
@@ -10,6 +12,7 @@ use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::failure::{Exit, Failure};
 use crate::model::SchemaVersionId;
 use crate::output::{Output, print_answer, table};
+use crate::store_schema;
 use crate::wire::quorate::v1::{
     DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
     RetireSchemaRequest, SchemaVersion,
@@ -117,17 +120,28 @@ pub(super) struct ShowArgs {
 }
 
 pub(super) async fn show(connection: &ConnectionArgs, args: ShowArgs) -> Result<Exit, Failure> {
-    let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let answer = cluster
-        .read(async |node| {
-            node.schema_versions().read_schema_version(ReadSchemaVersionRequest { id: args.id.clone() }).await
-        })
-        .await?;
-    print_answer(connection.json, json!({ "version": args.id, "schema": answer.schema }), answer.schema.trim_end())
+    let schema = text(connection, &args.id).await?;
+    print_answer(connection.json, json!({ "version": args.id, "schema": schema }), schema.trim_end())
 }
 
-/// Prints the changes from one version to another.
-pub(super) async fn diff(connection: &ConnectionArgs, from: &str, to: &str) -> Result<Exit, Failure> {
+async fn text(connection: &ConnectionArgs, id: &str) -> Result<String, Failure> {
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let request = ReadSchemaVersionRequest { id: id.to_owned() };
+    Ok(cluster.read(async |node| node.schema_versions().read_schema_version(request.clone()).await).await?.schema)
+}
+
+/// The schema of a version.
+pub(super) async fn compiled(connection: &ConnectionArgs, id: &str) -> Result<Schema, Failure> {
+    let parsed = store_schema::parse(&text(connection, id).await?);
+    Ok(parsed.map_err(|error| Failure::new(format!("version {id} cannot be read: {error}")))?.1)
+}
+
+/// The changes from one version to another, and their comparison or why there is none.
+pub(super) async fn diff(
+    connection: &ConnectionArgs,
+    from: &str,
+    to: &str,
+) -> Result<(Vec<ChangeLine>, Result<Comparison, Failure>), Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = cluster
         .read(async |node| {
@@ -136,17 +150,11 @@ pub(super) async fn diff(connection: &ConnectionArgs, from: &str, to: &str) -> R
         })
         .await?;
     let changes: Vec<ChangeLine> = answer.changes.iter().filter_map(ChangeLine::from_planned).collect();
-    let mut output = Output::new();
-    if connection.json {
-        let changes: Vec<_> = changes.iter().map(ChangeLine::to_json).collect();
-        output.json(&json!({ "from": from, "to": to, "changes": changes }))?;
-    } else if changes.is_empty() {
-        output.line("no changes")?;
-    } else {
-        changes.iter().try_for_each(|change| output.line(change))?;
-    }
-    output.flush()?;
-    Ok(Exit::Done)
+    let compared = async {
+        let old = compiled(connection, from).await?;
+        Comparison::of(old, compiled(connection, to).await?, Some(from.to_owned())).await
+    };
+    Ok((changes, compared.await))
 }
 
 // `quorate schema release` and `quorate schema retire`.

@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tonic::Response;
 
+use super::comparison::Comparison;
+use super::requirement::RequirementArgs;
 use super::version_state::print_version_state;
-use super::write_plan;
+use super::{diff, large_stack, write_plan};
 use crate::await_enforced::AwaitArgs;
 use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::failure::{Exit, Failure};
@@ -15,7 +17,7 @@ use crate::output::{note, print_answer};
 use crate::past::PastArgs;
 use crate::schema_file::{self, LoadedSchema};
 use crate::wire::authzed::v1::{ReadSchemaRequest, WriteSchemaRequest};
-use crate::wire::quorate::v1::KeepSchemaRequest;
+use crate::wire::quorate::v1::{KeepSchemaRequest, ReplaceSchemaRequest};
 use crate::write_record::ReasonArgs;
 
 /// The header of the answer with the id of the written model.
@@ -26,11 +28,15 @@ Examples:
   quorate schema write schema.zed
   quorate schema write model.fga --store acme             an OpenFGA model, or fga.mod with its modules
   quorate schema write --dry-run schema.zed
+  quorate schema write --no-gains schema.zed              only if it is proved to allow nothing more
   quorate schema write --candidate schema.zed             prints the version
   cat schema.zed | quorate schema write -
 
 This replaces the whole schema. It is refused if stored relationships would no longer fit, or if the file is empty. \
 Imported files become part of the stored schema.
+
+With --no-gains or --same, the write also fails if the active schema changes between the proof and the write. The key then needs \
+the scope read too.
 
 A store for OpenFGA models takes models instead: text (*.fga), JSON, or fga.mod. Each gets an id and is the latest from then on. \
 Relationships that it does not accept stay, without effect.";
@@ -45,8 +51,10 @@ pub(super) struct WriteArgs {
     #[arg(long)]
     allow_empty: bool,
     /// Store the schema as a candidate, without making it the active schema
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long, conflicts_with_all = ["dry_run", "requirement"])]
     candidate: bool,
+    #[command(flatten)]
+    requirement: RequirementArgs,
     #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
@@ -59,10 +67,10 @@ pub(super) struct WriteArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: WriteArgs) -> Result<Exit, Failure> {
     let source = schema_file::load(&args.file)?;
-    let warnings = source.warnings(&args.file);
+    let file = args.file.clone();
     let exit = write(connection, args, &source).await?;
-    // Not before a failure: programs read that from standard error.
-    for warning in warnings {
+    // Not before a failure: programs read that from standard error. The write is done, so nothing here may fail the command.
+    for warning in large_stack::run(move || source.warnings(&file)).await.unwrap_or_default() {
         note(format_args!("warning: {warning}"));
     }
     Ok(exit)
@@ -76,8 +84,12 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
     if args.dry_run {
         let plan = write_plan::ask(connection, source).await?;
         let refusal = plan.refusal();
-        plan.print(connection.json)?;
-        return refusal.map_or(Ok(Exit::Done), Err);
+        let compared = Comparison::with_active(connection, source).await;
+        plan.print(connection.json, compared.as_ref())?;
+        return refusal.map_or_else(|| diff::conclude(&args.requirement, compared), Err);
+    }
+    if args.requirement.is_given() {
+        return write_if_proved(connection, args, source).await;
     }
     let connection = &args.awaits.ask(&args.reason.add_to(connection));
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
@@ -99,11 +111,40 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
         .await
         .map_err(|error| source.locate(key.explain(error)))?;
     let zookie = answer.written_at.unwrap_or_default().token;
+    let (document, text) = receipt(model, &zookie);
+    args.awaits.done(connection, &zookie, document, text).await
+}
+
+/// Proves what is required against the active version, and replaces that version and no other.
+async fn write_if_proved(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSchema) -> Result<Exit, Failure> {
+    let compared = Comparison::with_active(connection, source).await?;
+    if let Err(failure) = args.requirement.check(&compared) {
+        write_plan::ask(connection, source).await?.print(connection.json, Ok(&compared))?;
+        return Err(failure.at("the schema was not changed"));
+    }
+    let connection = &args.awaits.ask(&args.reason.add_to(connection));
+    let key = args.key.key();
+    // A call of its own, since an earlier node would ignore a condition in the metadata of WriteSchema.
+    let request =
+        ReplaceSchemaRequest { schema: source.text.clone(), replaces: compared.version.clone().unwrap_or_default() };
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let answer = cluster
+        .write_once(&key, async |node| node.schema_versions().replace_schema(request.clone()).await)
+        .await
+        .map_err(|error| source.locate(key.explain(error)))?;
+    let (mut document, text) = receipt(Some(answer.model).filter(|model| !model.is_empty()), &answer.zookie);
+    document["comparison"] = compared.json();
+    let text = format!("the new schema {} (proved)\n{text}", args.requirement.claim());
+    args.awaits.done(connection, &answer.zookie, document, text).await
+}
+
+/// What is printed after a write, for programs and for people.
+fn receipt(model: Option<String>, zookie: &str) -> (Value, String) {
     let (document, what) = match model {
         Some(model) => (json!({ "model": model, "zookie": zookie }), format!("model {model}")),
         None => (json!({ "zookie": zookie }), "schema".to_owned()),
     };
-    args.awaits.done(connection, &zookie, document, format!("{what} written\nzookie: {zookie}")).await
+    (document, format!("{what} written\nzookie: {zookie}"))
 }
 
 /// Adds the id of the written model to an answer. Only stores for OpenFGA models return one.

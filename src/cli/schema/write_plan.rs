@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::change_line::ChangeLine;
+use super::comparison::{self, Outcome};
 use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -39,8 +40,8 @@ impl WritePlan {
         }
     }
 
-    /// Prints the plan for people, or as one JSON document.
-    pub(super) fn print(self, as_json: bool) -> Result<(), Failure> {
+    /// Prints the plan and the comparison with the active schema, for people or as one JSON document.
+    pub(super) fn print(self, as_json: bool, compared: Outcome<'_>) -> Result<(), Failure> {
         let PlanSchemaResponse { changes, obstacles, without_effect, incomplete, zookie } = self.0;
         let changes: Vec<ChangeLine> = changes.iter().filter_map(ChangeLine::from_planned).collect();
         let mut output = Output::new();
@@ -49,15 +50,12 @@ impl WritePlan {
             let told = |found: &[SchemaObstacle]| found.iter().map(obstacle_json).collect::<Vec<_>>();
             output.json(&json!({
                 "changes": changes, "obstacles": told(&obstacles), "without_effect": told(&without_effect),
-                "incomplete": incomplete, "zookie": zookie,
+                "incomplete": incomplete, "zookie": zookie, "comparison": comparison::json(compared),
             }))?;
             return output.flush();
         }
-        if changes.is_empty() {
-            output.line("no changes")?;
-        }
-        for change in &changes {
-            output.line(change)?;
+        for line in comparison::lines(&changes, compared) {
+            output.line(line)?;
         }
         let obstacles = obstacles.iter().map(|obstacle| ("conflict", obstacle));
         for (kind, found) in obstacles.chain(without_effect.iter().map(|found| ("without effect", found))) {

@@ -23,6 +23,7 @@ use super::wire::cluster::cluster_service_client::ClusterServiceClient;
 use super::wire::cluster::connector_service_client::ConnectorServiceClient;
 use super::wire::cluster::consistency_service_client::ConsistencyServiceClient;
 use super::wire::cluster::edge_service_client::EdgeServiceClient;
+use super::wire::cluster::schema_version_service_client::SchemaVersionServiceClient;
 use super::wire::cluster::{
     DemoteRequest, InitRequest, JoinProgress, JoinRequest, PromoteRequest, RemoveRequest, SnapshotRequest,
     StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeRequest,
@@ -54,6 +55,7 @@ type Transport = InterceptedService<Channel, Bearer>;
 pub(crate) struct Client {
     pub(crate) permissions: PermissionsServiceClient<Transport>,
     pub(crate) schemas: SchemaServiceClient<Transport>,
+    pub(crate) schema_versions: SchemaVersionServiceClient<Transport>,
     pub(crate) watches: WatchServiceClient<Transport>,
     pub(crate) admin: ClusterServiceClient<Transport>,
     pub(crate) consistency: ConsistencyServiceClient<Transport>,
@@ -86,6 +88,7 @@ impl Client {
         Self {
             permissions: PermissionsServiceClient::with_interceptor(channel.clone(), bearer.clone()),
             schemas: SchemaServiceClient::with_interceptor(channel.clone(), bearer.clone()),
+            schema_versions: SchemaVersionServiceClient::with_interceptor(channel.clone(), bearer.clone()),
             watches: WatchServiceClient::with_interceptor(channel.clone(), bearer.clone()),
             admin: ClusterServiceClient::with_interceptor(channel.clone(), bearer.clone()),
             consistency: ConsistencyServiceClient::with_interceptor(channel.clone(), bearer.clone()),

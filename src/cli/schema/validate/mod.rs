@@ -1,16 +1,16 @@
 //! `quorate validate`: checks schemas, and the assertions of validation files, in this process, without a server.
 
 use std::path::{Path, PathBuf};
-use std::thread;
 
 use file_search::files;
 use serde_json::json;
 
 use crate::clock::wall_clock;
 use crate::failure::{Exit, Failure};
+use crate::large_stack;
 use crate::output::{Output, note};
 use crate::text_file::{self, Disk};
-use crate::validation::{Counts, Environment, FILE_BYTES, Report, STACK_BYTES, ValidationProblem, validate};
+use crate::validation::{Counts, Environment, FILE_BYTES, JudgedInvariant, Report, ValidationProblem, validate};
 
 mod file_search;
 
@@ -34,6 +34,9 @@ validation files, and all schemas (*.zed) that no other schema imports.
 OpenFGA models are checked as well: text (*.fga), JSON, and modules (fga.mod). So are their test files (*.fga.yaml), as \
 `fga model test` does it.
 
+`invariants` and `assumptions` are lists of `type: A => B`, such as `document: edit => view`. An invariant passes only if it is \
+proved for all data under which the assumptions hold; an example against it is printed as a test.
+
 Warnings are about what is valid but probably a mistake. They go to standard error, and do not change the exit code.";
 
 /// The arguments of `quorate validate`.
@@ -49,12 +52,7 @@ pub struct ValidateArgs {
 }
 
 pub(super) async fn run(args: ValidateArgs) -> Result<Exit, Failure> {
-    let work = move || {
-        let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || validate_all(&args));
-        let thread = thread.map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
-        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    };
-    tokio::task::spawn_blocking(work).await.map_err(|error| Failure::new(format!("the validation failed: {error}")))?
+    large_stack::run(move || validate_all(&args)).await?
 }
 
 fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
@@ -89,7 +87,8 @@ fn validate_file(path: &Path) -> Report {
     }
 }
 
-fn print_json(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
+fn print_json(output: &mut Output, path: &Path, report: &Report) -> Result<(), Failure> {
+    let Report { problems, warnings, counts, invariants, assumptions, .. } = report;
     let all = |problems: &[ValidationProblem]| problems.iter().map(|problem| problem.json(path)).collect::<Vec<_>>();
     let mut line = json!({
         "file": path.display().to_string(),
@@ -110,10 +109,15 @@ fn print_json(output: &mut Output, path: &Path, Report { problems, warnings, cou
         }
         None => {}
     }
+    if !invariants.is_empty() {
+        line["invariants"] = invariants.iter().map(JudgedInvariant::json).collect();
+        line["assumptions"] = json!(assumptions);
+    }
     output.json(&line)
 }
 
-fn print_text(output: &mut Output, path: &Path, Report { problems, warnings, counts }: &Report) -> Result<(), Failure> {
+fn print_text(output: &mut Output, path: &Path, report: &Report) -> Result<(), Failure> {
+    let Report { problems, warnings, counts, invariants, assumptions, .. } = report;
     for warning in warnings {
         // On a terminal, it stands behind the lines about earlier files.
         output.flush()?;
@@ -121,6 +125,7 @@ fn print_text(output: &mut Output, path: &Path, Report { problems, warnings, cou
     }
     for problem in problems {
         output.line(problem.at(path))?;
+        problem.evidence_lines().iter().try_for_each(|line| output.line(format_args!("  {line}")))?;
     }
     let checked = match counts.filter(|_| problems.is_empty()) {
         Some(Counts::Schema { definitions }) => format!("{definitions} definitions"),
@@ -130,5 +135,10 @@ fn print_text(output: &mut Output, path: &Path, Report { problems, warnings, cou
         Some(Counts::Tests { tests, checks, lists }) => format!("{tests} tests, {checks} checks, {lists} lists"),
         None => return Ok(()),
     };
-    output.line(format_args!("{}: ok ({checked})", path.display()))
+    let proved = match (invariants.len(), assumptions) {
+        (0, _) => String::new(),
+        (count, 0) => format!(", {count} invariants proved"),
+        (count, _) => format!(", {count} invariants proved under {assumptions} assumptions"),
+    };
+    output.line(format_args!("{}: ok ({checked}{proved})", path.display()))
 }

@@ -1,0 +1,106 @@
+//! `--no-gains` and `--same`: a command fails unless that is proved. An answer that is unknown fails it too.
+
+use crate::comparison::Comparison;
+use crate::failure::Failure;
+use crate::validation::{ComparedMember, Judgement};
+
+/// The maximum number of permissions that a failure names.
+const SHOWN_NAMES: usize = 5;
+
+/// What must be proved about a change.
+#[derive(Debug, Clone, clap::Args)]
+#[command(group = clap::ArgGroup::new("requirement").args(["no_gains", "same"]))]
+pub(super) struct RequirementArgs {
+    /// Fail unless it is proved that the new schema allows nothing more, for all data
+    #[arg(long)]
+    no_gains: bool,
+    /// Fail unless it is proved that both schemas allow the same, for all data
+    #[arg(long)]
+    same: bool,
+    /// Require nothing of this relation or permission, such as a new one; can be repeated
+    #[arg(long, value_name = "TYPE#NAME", requires = "requirement", value_delimiter = ',')]
+    except: Vec<String>,
+    /// Require nothing for subjects such as document:1#edit, if no relation accepts that userset
+    #[arg(long, requires = "requirement")]
+    except_unaccepted_usersets: bool,
+}
+
+impl RequirementArgs {
+    pub(super) fn is_given(&self) -> bool {
+        self.no_gains || self.same
+    }
+
+    /// What is required, in words.
+    pub(super) fn claim(&self) -> String {
+        let claim = if self.same { "allows the same" } else { "allows nothing more" };
+        let usersets = self.except_unaccepted_usersets.then_some("usersets that no relation accepts");
+        let exceptions: Vec<&str> = self.except.iter().map(String::as_str).chain(usersets).collect();
+        if exceptions.is_empty() { claim.to_owned() } else { format!("{claim}, except for {}", exceptions.join(", ")) }
+    }
+
+    /// Fails unless all that is required is proved.
+    pub(super) fn check(&self, comparison: &Comparison) -> Result<(), Failure> {
+        let unproved = |allows_usersets: bool| -> Vec<String> {
+            let members = comparison.members.iter().filter(|member| !self.is_met(member, allows_usersets));
+            members.map(ComparedMember::full_name).filter(|name| !self.except.contains(name)).collect()
+        };
+        let names = unproved(self.except_unaccepted_usersets);
+        if !self.is_given() || names.is_empty() {
+            return Ok(());
+        }
+        let more = match names.len().saturating_sub(SHOWN_NAMES) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let shown = names[..names.len().min(SHOWN_NAMES)].join(", ");
+        let hint = if unproved(true).is_empty() {
+            "only usersets that no relation accepts are concerned; if no check has such a subject, add \
+             --except-unaccepted-usersets"
+        } else {
+            "correct the schema, or name each difference that you have reviewed with --except TYPE#NAME; a relation or \
+             permission that is added or removed is a difference too"
+        };
+        let message = format!("it is not proved that the new schema {}: see {shown}{more}", self.claim());
+        Err(Failure::new(message).hint(hint).because("NOT_PROVED"))
+    }
+
+    fn is_met(&self, member: &ComparedMember, allows_usersets: bool) -> bool {
+        let suffices = |judgement: &Judgement| match judgement {
+            Judgement::Proved => true,
+            Judgement::Example(example) => allows_usersets && example.only_unaccepted_usersets,
+            Judgement::Bounded { .. } | Judgement::NotJudged { .. } => false,
+        };
+        suffices(&member.gains) && (!self.same || suffices(&member.losses))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{RelationName, TypeName};
+    use crate::validation::Presence;
+
+    #[test]
+    fn what_is_unknown_is_not_proved() {
+        let not_judged = Judgement::NotJudged { reason: "OUT_OF_BUDGET", message: String::new() };
+        for unknown in [Judgement::Bounded { objects_per_type: 4 }, not_judged] {
+            let passes = |same: bool, gains: &Judgement, losses: &Judgement| {
+                let member = ComparedMember {
+                    object_type: TypeName::new("doc").expect("valid"),
+                    name: RelationName::new("view").expect("valid"),
+                    is_relation: false,
+                    presence: Presence::Kept,
+                    gains: gains.clone(),
+                    losses: losses.clone(),
+                };
+                let required =
+                    RequirementArgs { no_gains: !same, same, except: Vec::new(), except_unaccepted_usersets: true };
+                required.check(&Comparison { version: None, members: vec![member] }).is_ok()
+            };
+            assert!(
+                passes(false, &Judgement::Proved, &unknown) && passes(true, &Judgement::Proved, &Judgement::Proved)
+            );
+            assert!(!passes(false, &unknown, &Judgement::Proved) && !passes(true, &Judgement::Proved, &unknown));
+        }
+    }
+}
