@@ -236,7 +236,7 @@ definition document {
     relation viewer: user | user:* | group#member
     relation banned: user
 
-    permission edit = owner + parent->edit
+    permission edit = (owner + parent->edit) - banned
     permission view = (viewer + edit + parent->view) - banned
 }
 ";
