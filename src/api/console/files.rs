@@ -58,6 +58,9 @@ pub(super) static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         ("/assets/playground.js", SCRIPT, include_bytes!("assets/playground.js")),
         ("/assets/draft.js", SCRIPT, include_bytes!("assets/draft.js")),
         ("/assets/editor.js", SCRIPT, include_bytes!("assets/editor.js")),
+        ("/assets/shelf.js", SCRIPT, include_bytes!("assets/shelf.js")),
+        ("/assets/answers.js", SCRIPT, include_bytes!("assets/answers.js")),
+        ("/assets/judgements.js", SCRIPT, include_bytes!("assets/judgements.js")),
     ];
     let asset = |(path, kind, bytes)| {
         let tag = format!("\"{}\"", &blake3::hash(bytes).to_hex()[..32]);

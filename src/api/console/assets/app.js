@@ -5,7 +5,6 @@ import { keyring } from "./api.js";
 import { changesPage, Tail } from "./changes.js";
 import { clusterPage } from "./cluster.js";
 import { fillWith, h } from "./dom.js";
-import { forgetDraft } from "./draft.js";
 import { explainPage } from "./explain.js";
 import { forgetScopes } from "./form.js";
 import { here, linkTo } from "./link.js";
@@ -15,6 +14,7 @@ import { pointsPage } from "./points.js";
 import { relationshipsPage } from "./relationships.js";
 import { runbookPage } from "./runbook.js";
 import { schemaPage } from "./schema.js";
+import { forgetDrafts } from "./shelf.js";
 import { Watcher } from "./survey.js";
 
 const BETWEEN_TRIES = 2000;
@@ -107,7 +107,7 @@ function leave(reason = "") {
   session?.stop();
   session = undefined;
   keyring.forget();
-  forgetDraft();
+  forgetDrafts();
   forgetScopes();
   at("bar").hidden = true;
   show(loginPage, { reason, enter });

@@ -26,6 +26,9 @@ export const h = (tag, attributes, ...children) => fill(document.createElement(t
 /** An SVG element. */
 export const s = (tag, attributes, ...children) => fill(document.createElementNS(SVG, tag), attributes, children);
 
+/** A message, with the names that stand in backticks as code. */
+export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? h("code", {}, piece) : piece));
+
 /** Replaces the children of an element. */
 export function fillWith(element, ...children) {
   element.replaceChildren();

@@ -1,18 +1,17 @@
 // What the playground holds: its parts, the file that they make, and how it gets into a link and out of files.
 //
-// A draft is `{ openfga, name, schema, schemaFile, relationships, assertions, files }`. `name` is that of the opened file, and
-// `schemaFile` the one under which it names its schema, if any. `files` are those that it names besides, as `{ name, text }`.
+// A draft is `{ openfga, name, schema, schemaFile, relationships, assertions, invariants, check, compares, files }`. `name` is that
+// of the opened file, and `schemaFile` the one under which it names its schema, if any. `files` are those that it names besides,
+// as `{ name, text }`. `check` is the user's own, and `compares` says whether the difference to the live schema is shown.
 
-import { keyring } from "./api.js";
-
-const KEPT = "quorate-playground";
 /** What a node takes in one call. */
 export const MAX_BYTES = 1 << 20;
 export const MAX_FILES = 100;
 
-export const PARTS = ["schema", "relationships", "assertions"];
+export const PARTS = ["schema", "relationships", "assertions", "invariants"];
+export const TEXTS = ["name", "schemaFile", "check", ...PARTS];
 
-export const blank = (openfga) => ({ openfga, name: "", schema: "", schemaFile: "", relationships: "", assertions: "", files: [] });
+export const blank = (openfga) => ({ openfga, ...Object.fromEntries(TEXTS.map((field) => [field, ""])), compares: false, files: [] });
 
 const SPICEDB = {
   schema: `definition user {}
@@ -84,25 +83,55 @@ export function namesOf(draft) {
   };
 }
 
-/** The draft as one YAML file: its text, and for each part the number of lines above it. */
+/** The name that a file has above `line`, where the tabs of SpiceDB's playground, and a plain list of invariants, have none. */
+function omittedName(part, line) {
+  if (part === "invariants" && /^\s*- /.test(line)) return "invariants";
+  if (/^\s*["']?assert(True|False|Caveated)\b/.test(line)) return "assertions";
+  return /^["']?[\w/]+:\S+#\w+["']?:/.test(line) ? "validation" : "";
+}
+
+/** The draft as one YAML file: its text, and for each of its lines the place in the draft, as `{ where, line }`. */
 export function compose(draft) {
-  const [lines, above] = [[], {}];
-  const add = (part, indentation = "") => {
-    above[part] = lines.length;
-    for (const line of draft[part].split("\n")) lines.push(line && indentation + line);
+  const lines = [];
+  const places = [];
+  const put = (text, where, line = 0) => {
+    lines.push(text);
+    places.push({ where, line });
   };
+  const linesOf = (part) => (draft[part] ? draft[part].split("\n") : []);
   const block = (key, part) => {
     // YAML takes the indentation from the first line, unless it is told.
-    lines.push(`${key}: |${/^\s/.test(draft[part]) ? 2 : ""}-`);
-    add(part, "  ");
+    put(`${key}: |${/^\s/.test(draft[part]) ? 2 : ""}-`, part);
+    linesOf(part).forEach((line, at) => put(line && `  ${line}`, part, at + 1));
+  };
+  const yaml = (part) => {
+    let above;
+    linesOf(part).forEach((line, at) => {
+      const beginsMember = (above === undefined ? /^\s*[^\s#]/ : /^[^\s#-]/).test(line);
+      const name = beginsMember ? omittedName(part, line) : above;
+      if (name && name !== above) put(`${name}:`, part, at + 1);
+      above = name;
+      put(name && line ? `  ${line}` : line, part, at + 1);
+    });
   };
   const file = schemaFileOf(draft);
-  if (file) lines.push(`${draft.openfga ? "model_file" : "schemaFile"}: ${JSON.stringify(file)}`);
+  if (file) put(`${draft.openfga ? "model_file" : "schemaFile"}: ${JSON.stringify(file)}`, "schema");
   else block(draft.openfga ? "model" : "schema", "schema");
-  if (draft.openfga) add("relationships");
+  if (draft.openfga) yaml("relationships");
   else block("relationships", "relationships");
-  add("assertions");
-  return { text: `${lines.join("\n").trimEnd()}\n`, above };
+  yaml("assertions");
+  yaml("invariants");
+  return { text: `${lines.join("\n").trimEnd()}\n`, places };
+}
+
+/** The draft of the sections of a file. A node leaves invariants and assumptions among the assertions. */
+export function fromSections({ openfga, schema, schemaFile, relationships, assertions }) {
+  const draft = { ...blank(openfga), schema, schemaFile, relationships };
+  // A member begins with its name, or with the comments above it.
+  for (const member of assertions.split(/^(?<!^#.*\n)(?=(?:#.*\n)*\w)/m)) {
+    draft[/^(invariants|assumptions):/m.test(member) ? "invariants" : "assertions"] += member;
+  }
+  return draft;
 }
 
 /**
@@ -110,26 +139,26 @@ export function compose(draft) {
  * part or one of `draft.files`, and 0 for no line.
  */
 export function request(draft) {
-  const { text, above } = compose(draft);
+  const { text, places } = compose(draft);
   const [name, schemaFile] = [namesOf(draft).whole, schemaFileOf(draft)];
   const schema = schemaFile && draft.schema ? [{ name: schemaFile, text: draft.schema }] : [];
   const locate = ({ file, line = 0 }) => {
     if (file !== name) return { where: file === schemaFile ? "schema" : (draft.files.find((it) => it.name === file) ?? "schema"), line };
-    const where = PARTS.findLast((part) => above[part] < line);
-    return where ? { where, line: line - above[where] } : { where: "schema", line: 0 };
+    return places[Math.min(line, places.length) - 1] ?? { where: "schema", line: 0 };
   };
   return { files: [{ name, text }, ...schema, ...draft.files.map((file) => ({ ...file }))], locate };
 }
 
-/** The draft in JSON that anybody may have written. Throws if there is none. */
-function read(json) {
-  const found = JSON.parse(json);
+/** The draft in a value that anybody may have written. Throws if there is none. */
+export function read(value) {
+  // Links of earlier versions have neither.
+  const found = { invariants: "", check: "", ...value };
   const text = (value) => {
     if (typeof value !== "string") throw new TypeError("no text");
     return value.replace(/\r\n?/g, "\n");
   };
-  const draft = blank(found.openfga === true);
-  for (const field of ["name", "schemaFile", ...PARTS]) draft[field] = text(found[field]);
+  const draft = { ...blank(found.openfga === true), compares: found.compares === true };
+  for (const field of TEXTS) draft[field] = text(found[field]);
   draft.files = found.files.slice(0, MAX_FILES).map((file) => ({ name: text(file.name), text: text(file.text) }));
   return draft;
 }
@@ -151,25 +180,8 @@ export async function unpack(text) {
     json += piece.value;
     if (json.length > 2 * MAX_BYTES) throw new RangeError("too long");
   }
-  return read(json);
+  return read(JSON.parse(json));
 }
-
-/** Keeps the draft in this tab, for as long as the key. */
-export function keep(draft) {
-  try {
-    if (keyring.get()) sessionStorage.setItem(KEPT, JSON.stringify(draft));
-  } catch {
-    // There is no room. An older draft must not come back in its place.
-    forgetDraft();
-  }
-}
-
-export function kept() {
-  const json = sessionStorage.getItem(KEPT);
-  return json ? read(json) : undefined;
-}
-
-export const forgetDraft = () => sessionStorage.removeItem(KEPT);
 
 /** A file that the user chose, as `{ name, text }`. Throws an error for people if it is not text, or too long. */
 export async function load(file) {

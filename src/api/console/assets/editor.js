@@ -3,7 +3,7 @@
 // It is a plain textarea, so that selecting, undoing and screen readers work as everywhere. Its letters are transparent; what
 // one sees is a copy behind it, which breaks its lines at the same places.
 
-import { h } from "./dom.js";
+import { h, quoted } from "./dom.js";
 
 const KEYWORDS = "definition|partial|caveat|relation|permission|attribute|use|import|model|module|extend|type|relations|define|condition";
 
@@ -36,9 +36,6 @@ function wordAt(line, column) {
   return [start, start + /^(?:(?:->|[\w/#*])+|.?)/u.exec(line.slice(start))[0].length];
 }
 
-/** A message, with the names that stand in backticks as code. */
-const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? h("code", {}, piece) : piece));
-
 export class Editor {
   /** What the copy shows: for each line its text and its mark, as one string. */
   shown = [];
@@ -70,7 +67,7 @@ export class Editor {
     if (indentation && document.execCommand("insertText", false, `\n${indentation}`)) event.preventDefault();
   }
 
-  /** Shows `findings`, each `{ line, column, message, tone }` with the tone `bad` or `warn`; line 0 is none. */
+  /** Shows `findings`, each `{ line, column, message, tone, label, more }`; line 0 is none, and `more` stands below the message. */
   mark(findings) {
     const last = this.shown.length;
     const placed = findings.map((finding) => ({ ...finding, line: Math.min(finding.line, last) }));
@@ -78,10 +75,10 @@ export class Editor {
     this.marks = new Map(placed.toReversed().map((finding) => [finding.line, finding]));
     this.field.ariaInvalid = String(findings.some(({ tone }) => tone === "bad"));
     this.findings.replaceChildren(
-      ...placed.map(({ line, column, message, tone }) => {
-        const place = [tone === "warn" && "Warning", line > 0 && `line ${line}`].filter(Boolean).join(", ");
+      ...placed.map(({ line, column, message, tone, label, more }) => {
+        const place = [label, line > 0 && `line ${line}`].filter(Boolean).join(", ");
         const go = () => this.select(line, column);
-        return h("li", { class: tone }, h("button", { type: "button", onclick: go }, place && h("b", {}, `${place}: `), quoted(message)));
+        return h("li", { class: tone }, h("button", { type: "button", onclick: go }, place && h("b", {}, `${place}: `), quoted(message)), h("div", {}, more));
       }),
     );
     this.draw();
@@ -118,6 +115,7 @@ export class Editor {
 
   line(text, mark) {
     if (!mark) return h("div", {}, coloured(text, this.kind));
+    if (mark.tone === "good") return h("div", { class: mark.tone }, text);
     const [start, end] = wordAt(text, mark.column);
     return h("div", { class: mark.tone }, text.slice(0, start), h("mark", {}, text.slice(start, end)), text.slice(end));
   }

@@ -1,45 +1,31 @@
-// The playground: a schema, relationships and assertions side by side, which the node validates while they are typed. It gets the
+// The playground: a schema, relationships, assertions and invariants, which the node validates while they are typed. It gets the
 // same file that "Save" gives, and keeps nothing of it.
 
+import { answerTo, checkOf, comparisonOf, findingsOf, remark, TIMEOUT_MS, validate, verdictOf } from "./answers.js";
 import { call, keyring } from "./api.js";
-import { count, h } from "./dom.js";
-import { blank, compose, example, keep, kept, lastPart, load, mainOf, MAX_FILES, namesOf, pack, PARTS, request, schemaFileOf, unpack, withFiles } from "./draft.js";
+import { fillWith, h } from "./dom.js";
+import { blank, compose, example, fromSections, lastPart, load, mainOf, MAX_FILES, namesOf, pack, schemaFileOf, unpack, withFiles } from "./draft.js";
 import { Editor } from "./editor.js";
+import { withExample } from "./judgements.js";
 import { linkTo, remember } from "./link.js";
+import { isSame, Shelf } from "./shelf.js";
 
-const VALIDATE = "/quorate/v1/validate";
 /** The pause in typing after which the text is validated. */
 const PAUSE = 250;
-const TIMEOUT_MS = 5000;
-/** How often a node is asked that is busy with somebody else's text. */
-const TRIES = 5;
 
 const TITLES = {
-  false: { schema: "Schema", relationships: "Relationships", assertions: "Assertions" },
-  true: { schema: "Model", relationships: "Tuples", assertions: "Tests" },
+  false: { schema: "Schema", relationships: "Relationships", assertions: "Assertions", invariants: "Invariants and assumptions" },
+  true: { schema: "Model", relationships: "Tuples", assertions: "Tests", invariants: "Invariants and assumptions" },
 };
 
-const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+/** What the empty fields show that the examples do not fill. */
+const HINTS = {
+  false: { check: "document:plan#view@user:emil", invariants: 'invariants:\n  - "document: owner => view"' },
+  true: { check: "document:plan#viewer@user:ada", invariants: 'invariants:\n  - "document: owner => viewer"' },
+};
+
 const button = (id, text, onclick, label) => h("button", { id, type: "button", class: "quiet", onclick, "aria-label": label }, text);
-
-async function validate(body) {
-  for (let tries = 1; ; tries++) {
-    try {
-      return await call(VALIDATE, body, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-    } catch (error) {
-      if (error.http !== 429 || tries === TRIES) throw error;
-      await new Promise((resolve) => setTimeout(resolve, tries * PAUSE));
-    }
-  }
-}
-
-/** The answer in a few words, and their tone. */
-function verdictOf({ problemCount, warnings, evaluated, assertions }) {
-  const warned = warnings.length > 0 ? `, ${counted(warnings.length, "warning")}` : "";
-  if (problemCount > 0) return ["bad", `${counted(problemCount, "problem")}${warned}${evaluated ? "" : "; no assertion was checked"}`];
-  const holds = assertions === 0 ? "Valid, without assertions" : assertions === 1 ? "The assertion holds" : `All ${count(assertions)} assertions hold`;
-  return [warned ? "warn" : "good", holds + warned];
-}
+const liveSchema = async () => (await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) })).schemaText;
 
 function save(name, text) {
   const href = URL.createObjectURL(new Blob([text.endsWith("\n") ? text : `${text}\n`], { type: "application/octet-stream" }));
@@ -57,30 +43,83 @@ async function opened(files) {
   }
   const { sections, problems } = await validate({ files: [file], split: true });
   if (!sections) throw new Error(`${file.name}${problems[0].line ? `, line ${problems[0].line}` : ""}: ${problems[0].message}`);
-  return withFiles({ ...blank(false), ...sections, name: file.name }, others);
+  return withFiles({ ...fromSections(sections), name: file.name }, others);
+}
+
+/** An earlier draft in a list: when it was replaced, its language, and its last types. */
+function titleOf({ draft, time }) {
+  const types = Array.from(draft.schema.matchAll(/^\s*(?:definition|type) +([\w/.-]+)/gm), ([, name]) => name);
+  return [new Date(time).toLocaleTimeString(), draft.openfga ? "OpenFGA" : "SpiceDB", draft.name, types.slice(-4).join(", ")].filter(Boolean).join(" · ");
+}
+
+/** A box with an answer in a few words, and its reasons below. */
+class Result {
+  constructor(id, label, head) {
+    this.words = h("p", { role: "status" });
+    this.reasons = h("div", { class: "reasons", tabindex: 0, role: "region", "aria-label": label });
+    this.element = h("div", { id, class: "result" }, head, this.words, this.reasons);
+  }
+
+  show(tone, words, ...reasons) {
+    this.words.className = tone;
+    // A screen reader says it again at each change.
+    if (this.words.textContent !== words) this.words.textContent = words;
+    fillWith(this.reasons, reasons);
+    this.element.ariaBusy = "false";
+  }
 }
 
 class Playground {
-  draft = undefined;
+  shelf = new Shelf();
   /** By the name of a part, or by one of `draft.files`. */
   editors = new Map();
   /** Counts the changes, so that an answer about an earlier text is not shown. */
   version = 0;
+  /** The version that was last asked about, and the texts whose difference to the live schema is shown. */
+  asked = undefined;
+  compared = undefined;
   isAsking = false;
   isClosed = false;
   timer = undefined;
+  address = location.hash;
+  keep = () => this.shelf.keep();
+
+  get draft() {
+    return this.shelf.draft;
+  }
 
   constructor(root) {
-    this.language = h("select", { id: "play-language", onchange: () => this.replace(example(this.language.value === "openfga"), "This is the example.") },
+    this.language = h("select", { id: "play-language", onchange: () => this.changeLanguage(this.language.value === "openfga") },
       h("option", { value: "spicedb" }, "SpiceDB"),
       h("option", { value: "openfga" }, "OpenFGA"),
     );
+    this.earlier = h("dialog", { "aria-label": "Earlier texts" });
+    this.question = h("input", { id: "play-check", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
+    this.question.addEventListener("input", () => {
+      this.draft.check = this.question.value;
+      this.changed(PAUSE);
+    });
+    this.check = new Result("play-checked", "Explanation of the check", this.question);
+    this.comparison = new Result("play-compared", "Differences");
+    this.invariants = h("div");
     this.said = h("p", { class: "said", role: "status" });
     this.panes = h("div", { class: "panes" });
     this.files = h("div", { class: "panes" });
     this.verdict = h("p", { class: "verdict", role: "status" });
     this.commands = h("code");
     this.saving = h("div", { class: "tools" });
+    const compare = () => {
+      this.draft.compares = true;
+      this.compared = undefined;
+      this.changed(0);
+    };
+    const questions = h("div", { class: "panes questions" },
+      h("section", { class: "pane" }, h("header", {}, h("h2", {}, "Difference to the live schema"), button("play-compare", "Compare", compare)), this.comparison.element),
+      h("section", { class: "pane" }, h("header", {}, h("label", { for: "play-check" }, "Check")), this.check.element),
+      this.invariants,
+    );
+    // A reload may come before the pause in typing.
+    addEventListener("pagehide", this.keep);
     root.classList.add("broad", "playground");
     root.append(
       h("h1", {}, "Playground"),
@@ -89,12 +128,15 @@ class Playground {
         h("label", { for: "play-language" }, "Language"),
         this.language,
         button("play-live", "Load the live schema", () => this.attempt(() => this.loadLive())),
+        button("play-example", "Load the example", () => this.replace(example(this.draft.openfga), "This is the example.")),
         this.picker("play-open", "Open…", async (files) => this.replace(await opened(files), `Opened ${files.map(({ name }) => name).join(", ")}.`)),
         this.picker("play-add", "Add files that it names…", (files) => this.add(files)),
+        button("play-earlier", "Earlier texts…", () => this.showEarlier()),
         button("play-link", "Copy link", () => this.attempt(() => this.copyLink())),
       ),
       this.said,
-      h("div", {}, this.panes, this.files, this.verdict),
+      this.earlier,
+      h("div", {}, this.panes, this.files, questions, this.verdict),
       h("h2", {}, "Take it to the cluster"),
       this.saving,
       h("pre", { class: "source commands", tabindex: 0, role: "region", "aria-label": "Commands" }, this.commands),
@@ -102,17 +144,24 @@ class Playground {
   }
 
   async begin(text) {
-    const linked = text && (await unpack(text).catch(() => undefined));
+    const isNew = text && text !== this.shelf.link;
+    const linked = isNew && (await unpack(text).catch(() => undefined));
     if (this.isClosed) return;
-    this.show(linked || kept() || example(false));
-    if (text && !linked) this.say("bad", "The text of this link is damaged, and was not opened. Was it cut off?");
+    if (linked && this.draft && !isSame(linked, this.draft)) return this.replace(linked, "These are the texts of the link.");
+    this.shelf.open(linked || this.draft || example(false), true);
+    this.show();
+    if (linked) this.shelf.link = text;
+    else if (isNew) this.say("bad", "The text of this link is damaged, and was not opened. Was it cut off?");
+    // The address may be older than what is kept.
+    if (text && !isNew) this.link();
     this.validate();
   }
 
   close() {
     this.isClosed = true;
     clearTimeout(this.timer);
-    if (this.draft) keep(this.draft);
+    removeEventListener("pagehide", this.keep);
+    this.keep();
     // The way back leads to what is kept, which may be newer than the last link.
     document.querySelector('#nav [data-page="playground"]')?.setAttribute("href", linkTo("playground"));
   }
@@ -144,13 +193,46 @@ class Playground {
   }
 
   async loadLive() {
-    const { schemaText } = await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-    const draft = { ...blank(/^model\s/.test(schemaText)), schema: schemaText };
+    const schema = await liveSchema();
+    const draft = { ...blank(/^model\s/.test(schema)), schema, compares: true };
     // Your own tests stay; those of the example would only fail.
     const isOwn = (part) => draft.openfga === this.draft.openfga && this.draft[part] !== example(draft.openfga)[part];
-    for (const part of ["relationships", "assertions", "files"].filter(isOwn)) draft[part] = this.draft[part];
+    for (const part of ["relationships", "assertions", "invariants", "check", "files"].filter(isOwn)) draft[part] = this.draft[part];
     this.replace(draft, "This is the live schema. Changes here do not reach it.");
   }
+
+  changeLanguage(openfga) {
+    const earlier = this.shelf.newest(openfga);
+    this.replace(earlier ?? example(openfga), earlier ? "These are your last texts in this language." : "This is the example.");
+  }
+
+  showEarlier() {
+    const item = (it) => {
+      const open = () => {
+        this.earlier.close();
+        this.replace(it.draft, "These are the earlier texts.");
+      };
+      return h("li", {}, button(undefined, titleOf(it), open));
+    };
+    fillWith(this.earlier,
+      h("h2", {}, "Earlier texts"),
+      remark("Texts that others replace are kept here, in this tab, until you sign out."),
+      this.shelf.earlier.length > 0 ? h("ul", {}, this.shelf.earlier.map(item)) : h("p", {}, "There are none yet."),
+      button(undefined, "Close", () => this.earlier.close()),
+    );
+    this.earlier.showModal();
+  }
+
+  loadExample = (found) => {
+    this.replace(withExample(this.draft, found), "The example is among the relationships now.", true);
+    this.question.focus();
+  };
+
+  explain = (check) => {
+    this.question.value = this.draft.check = check;
+    this.question.focus();
+    this.changed(0);
+  };
 
   add(files) {
     this.replace(withFiles(this.draft, files), `Added ${files.map(({ name }) => name).join(", ")}.`);
@@ -166,14 +248,21 @@ class Playground {
   /** Puts the draft into the address. Returns whether it fits. */
   async link() {
     const text = await pack(this.draft);
-    return !this.isClosed && remember({ text });
+    // Another address may be about to open.
+    if (this.isClosed || location.hash !== this.address) return false;
+    const fits = remember({ text });
+    this.address = location.hash;
+    this.shelf.link = fits ? text : undefined;
+    this.keep();
+    return fits;
   }
 
-  /** Shows another draft, and offers the way back. */
-  replace(draft, news) {
+  /** Shows another draft, and offers the way back. `extendsIt` says that it has all that was typed. */
+  replace(draft, news, extendsIt) {
     if (this.isClosed) return;
     const before = this.draft;
-    this.show(draft);
+    this.shelf.open(draft, extendsIt);
+    this.show();
     const undo = () => {
       this.replace(before, "Undone.");
       this.editors.get("schema").field.focus();
@@ -182,16 +271,17 @@ class Playground {
     this.changed(0);
   }
 
-  show(draft) {
-    this.draft = { ...draft, files: draft.files.map((file) => ({ ...file })) };
-    const { openfga, files } = this.draft;
+  show() {
+    const { draft } = this;
+    const { openfga, files } = draft;
     this.language.value = openfga ? "openfga" : "spicedb";
     this.editors.clear();
-    const kinds = { schema: "schema", relationships: openfga ? "yaml" : "lines", assertions: "yaml" };
+    const kinds = { schema: "schema", relationships: openfga ? "yaml" : "lines", assertions: "yaml", invariants: "yaml" };
+    const hints = { ...example(openfga), ...HINTS[openfga] };
     const part = (name) => {
       const title = [TITLES[openfga][name], name === "schema" && draft.schemaFile && h("code", {}, draft.schemaFile)];
       const onInput = (text) => (this.draft[name] = text);
-      return this.pane(name, title, { id: `play-${name}`, kind: kinds[name], text: draft[name], placeholder: example(openfga)[name], onInput });
+      return this.pane(name, title, { id: `play-${name}`, kind: kinds[name], text: draft[name], placeholder: hints[name], onInput });
     };
     const file = (it, at) => {
       const remove = () => {
@@ -202,7 +292,9 @@ class Playground {
       const kind = /\.(zed|fga)$/i.test(it.name) ? "schema" : "yaml";
       return this.pane(it, h("code", {}, it.name), { id: `play-file-${at}`, kind, text: it.text, onInput: (text) => (it.text = text) }, tools);
     };
-    this.panes.replaceChildren(...PARTS.map(part));
+    this.panes.replaceChildren(...["schema", "relationships", "assertions"].map(part));
+    this.invariants.replaceChildren(part("invariants"));
+    Object.assign(this.question, { value: draft.check, placeholder: hints.check });
     this.files.replaceChildren(...files.map(file));
     this.showCommands();
   }
@@ -240,42 +332,76 @@ class Playground {
 
   changed(pause) {
     this.version += 1;
-    this.verdict.ariaBusy = "true";
+    this.wait();
     clearTimeout(this.timer);
     this.timer = setTimeout(() => {
-      keep(this.draft);
       this.link();
       this.showCommands();
       this.validate();
     }, pause);
   }
 
-  /** Asks the node, one call at a time, until the answer is about the newest text. */
+  /** What a comparison depends on; undefined if none is wanted. */
+  comparedTexts() {
+    const { compares, openfga, schema, schemaFile, files } = this.draft;
+    return compares ? JSON.stringify([openfga, schema, schemaFile, files]) : undefined;
+  }
+
+  /** Marks the answers that are about earlier texts. */
+  wait() {
+    this.verdict.ariaBusy = this.check.element.ariaBusy = "true";
+    if (this.compared === this.comparedTexts()) return;
+    this.compared = null;
+    this.comparison.element.ariaBusy = "true";
+  }
+
+  /** Asks the node, one call at a time, until the answers are about the newest text. */
   async validate() {
     if (this.isAsking) return;
     this.isAsking = true;
-    this.verdict.ariaBusy = "true";
-    const version = this.version;
-    const { files, locate } = request(this.draft);
-    const answer = await validate({ files }).catch((error) => ({ error }));
+    const isNewest = () => !this.isClosed && this.asked === this.version;
+    while (!this.isClosed && !isNewest()) {
+      this.asked = this.version;
+      this.wait();
+      const check = this.draft.check.trim();
+      const answer = await answerTo(this.draft, check ? { check } : undefined).catch((error) => ({ error }));
+      if (isNewest()) this.showAnswer(answer);
+      if (isNewest()) await this.compare();
+    }
     this.isAsking = false;
-    if (this.isClosed) return;
-    if (version !== this.version) return this.validate();
-    const finding = (tone) => (problem) => {
-      // The mark shows the column.
-      const message = problem.message.replace(/^(schema|model), column \d+: /, "");
-      return { ...locate(problem), column: problem.column, message, tone };
-    };
-    const findings = answer.error ? [] : [...answer.problems.map(finding("bad")), ...answer.warnings.map(finding("warn"))];
+  }
+
+  showAnswer(answer) {
+    const findings = answer.error ? [] : findingsOf(answer, { explain: this.explain, load: this.loadExample });
     for (const [key, editor] of this.editors) editor.mark(findings.filter(({ where }) => where === key));
+    if (this.draft.check.trim()) this.check.show(...(answer.error ? ["", "No answer"] : checkOf(answer)));
+    else this.check.show("", "", remark("Write a check as an assertion, to see its answer and the reasons. Values for conditions follow it: ", h("code", {}, 'with {"hour": 9}')));
     const [tone, words] = answer.error ? ["open", `Not judged: ${answer.error.message}`] : verdictOf(answer);
-    const first = findings[0];
+    const first = findings.find((it) => it.tone !== "good");
     const action = answer.error
-      ? button("play-again", "Try again", () => this.validate())
+      ? button("play-again", "Try again", () => this.changed(0))
       : first && button("play-first", "Show", () => this.editors.get(first.where).select(first.line, first.column), "Show the first");
     this.verdict.className = `verdict ${tone}`;
     this.verdict.replaceChildren(h("span", {}, words), action ?? "");
     this.verdict.ariaBusy = "false";
+  }
+
+  /** Compares in a call of its own, so that assertions and invariants take none of its time. */
+  async compare() {
+    const texts = this.comparedTexts();
+    if (texts === undefined) this.comparison.show("", "", remark("Does this schema allow or deny anything that the live one does not, with any data? The answer is a proof, or an example."));
+    else if (texts !== this.compared) {
+      const draft = { ...this.draft, relationships: "", assertions: "", invariants: "" };
+      const ask = async () => {
+        const compareWith = await liveSchema();
+        if (!compareWith) throw new Error("The live schema is empty.");
+        return comparisonOf(await answerTo(draft, { compareWith }), this.loadExample);
+      };
+      const shown = await ask().catch((error) => ["", "Not compared", remark(error.message)]);
+      if (texts !== this.comparedTexts()) return;
+      this.comparison.show(...shown);
+    }
+    this.compared = texts;
   }
 }
 

@@ -43,11 +43,12 @@ function written(index, record) {
   return h("span", { class: "tag record", title }, h("time", { datetime: record.time }, timeText(record.time)), " ", author(record));
 }
 
-function relationshipNote(examined, { when, records }) {
+function relationshipNote(examined, { when, records, isDraft }) {
   const { relationship, writtenAt, expired } = examined;
   const caveat = relationship.optionalCaveat;
   const rest = `${expired ? " (expired)" : ""}${caveat ? ` (${caveat.caveatName}: ${resultText(examined)})` : ""}`;
-  return h("li", {}, linked(relationshipText(relationship), when), written(writtenAt, records?.get(writtenAt)), rest && h("span", { class: "quiet" }, rest));
+  const text = relationshipText(relationship);
+  return h("li", {}, isDraft ? h("code", {}, text) : [linked(text, when), written(writtenAt, records?.get(writtenAt))], rest && h("span", { class: "quiet" }, rest));
 }
 
 function callNote(step) {
@@ -94,7 +95,10 @@ function branch(step, options, lastNote) {
   return h("details", { class: `step ${came}`, open: true }, h("summary", {}, name), body);
 }
 
-/** The tree; with `isWay`, without the steps that do not hold. Its links lead to the state that `when` names; `records` are those of `recordsOf`. */
+/**
+ * The tree; with `isWay`, without the steps that do not hold. Its links lead to the state that `when` names; `records` are those of
+ * `recordsOf`. With `isDraft`, the relationships are not stored, and have neither.
+ */
 export function proofTree({ root, truncated, suspendedAt }, options = {}) {
   const lastNote = suspendedAt ? remark("the subject is suspended") : truncated && remark("omitted, since the whole trace is too large");
   return h("div", { class: "proof" }, branch({ proof: root }, options, lastNote));
