@@ -1,0 +1,18 @@
+//! Holds the prover to the truth, by means that share nothing with its encoding.
+//!
+//! [`generator`] and [`changes`] make schemas, changed copies and claims. [`search`] tries [`worlds`] on them with a fast
+//! [`circuit`], and the core's evaluator confirms what it finds ([`reference`]). [`trial`] compares that with the verdicts.
+
+mod changes;
+mod circuit;
+mod dependencies;
+mod generator;
+mod hand_made;
+mod mutants;
+mod random;
+mod real_schemas;
+mod reference;
+mod search;
+mod text;
+mod trial;
+mod worlds;

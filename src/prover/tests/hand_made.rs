@@ -1,0 +1,91 @@
+//! The cases of `cases.txt`: each has the verdicts that are written there, and the search agrees.
+
+use quorate_core::model::Language;
+use quorate_core::schema::{self, Implication, Schema, openfga, spicedb};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use super::search::Case;
+use super::text::language;
+use super::trial::{Tally, Trial};
+use crate::{Budget, Reason, Verdict};
+
+pub(super) struct HandMade {
+    pub(super) title: &'static str,
+    pub(super) trial: Trial,
+    /// The place of a question, and the word for its verdict.
+    expected: Vec<(usize, &'static str)>,
+}
+
+/// Reads one side of a text in which `<<old ~ new>>` marks what changes.
+fn read(text: &str, side: usize) -> Schema {
+    let pieces = text.split("<<").flat_map(|it| it.split(">>")).enumerate();
+    let text: String =
+        pieces.map(|(at, it)| if at % 2 == 0 { it } else { it.split('~').nth(side).expect("two sides") }).collect();
+    let (language, head) = match text.trim_start() {
+        it if it.starts_with("type ") => (Language::Openfga, "model\n  schema 1.1\ntype user\n"),
+        it if it.contains("definition user ") => (Language::Spicedb, "use attributes\nuse expiration\nuse self\n"),
+        it if it.contains("attribute ") => (Language::Spicedb, "use attributes\nuse self\ndefinition user {}\n"),
+        _ => (Language::Spicedb, "use expiration\nuse self\ndefinition user {}\n"),
+    };
+    let head = if text.contains("attribute ") { head } else { head.trim_start_matches("use attributes\n") };
+    let text = format!("{head}{text}");
+    schema::read(language, &text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+fn implications(schema: &Schema, texts: &[&str]) -> Vec<Implication> {
+    let read = match language(schema) {
+        Language::Spicedb => spicedb::implications(&super::text::schema_text(schema), schema, texts),
+        Language::Openfga => openfga::implications(schema, texts),
+    };
+    read.into_iter().zip(texts).map(|(it, text)| it.unwrap_or_else(|error| panic!("{text}: {error}"))).collect()
+}
+
+pub(super) fn hand_made() -> Vec<HandMade> {
+    let one = |text: &'static str| {
+        let (title, text) = text.split_once('\n').expect("a title");
+        let (text, lines) = text.split_once("\n? ").expect("a question");
+        let lines = lines.trim().split("\n? ").map(|it| it.split_once(": ").expect("a word, and what it is about"));
+        let (assumed, asked): (Vec<_>, Vec<_>) = lines.partition(|(word, _)| *word == "assume");
+        let [assumed, questions] = [&assumed, &asked].map(|lines| lines.iter().map(|it| it.1).collect::<Vec<_>>());
+        let old = read(text, 0);
+        let (case, places): (Case, Vec<usize>) = if text.contains("<<") {
+            let case = Case::of_change(old, read(text, 1));
+            let place = |name: &&str| case.questions.iter().position(|it| it.name == *name).expect(name);
+            let places = questions.iter().map(place).collect();
+            (case, places)
+        } else {
+            let [claims, assumptions] = [&questions, &assumed].map(|texts| implications(&old, texts));
+            (Case::of_claims(old, claims, assumptions), (0..questions.len()).collect())
+        };
+        let expected = places.into_iter().zip(asked.iter().map(|it| it.0)).collect();
+        HandMade { title, trial: Trial::new(case, &mut StdRng::seed_from_u64(1), 48), expected }
+    };
+    include_str!("cases.txt").split("\n== ").skip(1).map(one).collect()
+}
+
+#[test]
+fn each_case_has_its_verdicts() {
+    let mut complaints = Vec::new();
+    for HandMade { title, trial, expected } in hand_made() {
+        let (verdicts, _) = trial.case.verdicts(&Budget::default());
+        for fault in trial.faults(&verdicts, &mut Tally::default()) {
+            complaints.push(format!("{title}: {:?}: {}", fault.kind, fault.text));
+        }
+        for (place, word) in expected {
+            let words: &[&str] = match &verdicts[place] {
+                Verdict::Proved => &["proved", "true"],
+                Verdict::Example(_) => &["example", "unproved"],
+                Verdict::NoExample { .. } => &["true", "unproved"],
+                Verdict::NotJudged(Reason::ExcludesItself { .. }) => &["excludes itself", "unproved"],
+                Verdict::NotJudged(Reason::ChangedCaveat(_)) => &["changed caveat", "unproved"],
+                Verdict::NotJudged(Reason::OutOfBudget) => &[],
+            };
+            if !words.contains(&word) {
+                complaints
+                    .push(format!("{title}: {}: {:?}, not {word}", trial.case.questions[place].name, verdicts[place]));
+            }
+        }
+    }
+    assert!(complaints.is_empty(), "\n{}", complaints.join("\n\n"));
+}

@@ -1,0 +1,237 @@
+//! Looks for worlds in which a subject has one thing and lacks another: all of the smallest worlds, and random larger ones, for
+//! every type of subject and every userset.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_core::engine::reference_evaluator::Truth;
+use quorate_core::model::{ObjectRef, SubjectRef, TypeName};
+use quorate_core::schema::{AllowedSubject, Implication, Member, Rewrite, Schema};
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+
+use super::circuit::{Bounds, Circuit, Schemas, Wire, object};
+use super::dependencies::{MemberName, self_excluding};
+use super::generator::member_names;
+use super::reference::{decisions, defines, truths};
+use super::text::{claim_text, language, schema_text};
+use super::worlds::{Lanes, World};
+
+/// Whether whoever has one expression also has another. Each is read in one of the schemas, given by its place.
+#[derive(Debug, Clone)]
+pub(super) struct Question {
+    pub(super) name: String,
+    pub(super) object_type: TypeName,
+    pub(super) has: (usize, Rewrite),
+    pub(super) lacks: (usize, Rewrite),
+}
+
+/// One schema or two, and questions about them.
+pub(super) struct Case {
+    pub(super) schemas: Vec<Arc<Schema>>,
+    /// About the first schema.
+    pub(super) assumptions: Vec<Implication>,
+    pub(super) questions: Vec<Question>,
+}
+
+/// Who asks, in the order in which examples prefer them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SubjectClass {
+    Object,
+    /// A userset that some relation accepts.
+    AcceptedUserset,
+    OtherUserset,
+}
+
+/// A world that answers a question with no.
+#[derive(Debug, Clone)]
+pub(super) struct Refutation {
+    pub(super) resource: ObjectRef,
+    pub(super) subject: SubjectRef,
+    pub(super) world: World,
+}
+
+/// For each class of subjects, the smallest refutation that was found.
+pub(super) type Refutations = [Option<Refutation>; 3];
+
+/// The wires of a question on one object.
+struct Probe {
+    question: usize,
+    resource: ObjectRef,
+    has: Wire,
+    lacks: Wire,
+}
+
+impl Case {
+    pub(super) fn class(&self, subject: &SubjectRef) -> SubjectClass {
+        let members = self.schemas.iter().flat_map(|it| it.definitions.values()).flat_map(|it| it.members.values());
+        match AllowedSubject::of(subject).filter(|_| subject.relation.is_some()) {
+            None => SubjectClass::Object,
+            Some(kind) if members.filter_map(Member::written).any(|it| it.allows(&kind)) => {
+                SubjectClass::AcceptedUserset
+            }
+            Some(_) => SubjectClass::OtherUserset,
+        }
+    }
+
+    /// Objects are alike, so the first of each type and its usersets stand for all subjects.
+    fn subjects(&self) -> Vec<SubjectRef> {
+        let mut subjects = Vec::new();
+        for schema in &self.schemas {
+            for definition in schema.definitions.values().filter(|it| !schema.is_value_type(it.name.as_str())) {
+                let relations = member_names(definition).into_iter().map(Some).chain([None]);
+                subjects.extend(relations.map(|relation| SubjectRef { object: object(&definition.name, 0), relation }));
+            }
+        }
+        let is_common = |subject: &SubjectRef| self.schemas.iter().all(|it| defines(it, subject));
+        subjects.retain(|it| self.class(it) != SubjectClass::OtherUserset || is_common(it));
+        subjects.sort();
+        subjects.dedup();
+        subjects
+    }
+
+    /// The refutations of each question by subjects up to the class `last`, and how many worlds were tried. `batches` is how many
+    /// are tried of each kind for a user; other subjects get fewer.
+    pub(super) fn search(&self, rng: &mut StdRng, last: SubjectClass, batches: usize) -> (Vec<Refutations>, usize) {
+        let schemas = Schemas::new(self.schemas.iter().map(Arc::as_ref).collect());
+        let mut found = vec![Refutations::default(); self.questions.len()];
+        let mut worlds = 0;
+        for subject in self.subjects().iter().filter(|it| self.class(it) <= last) {
+            let class = self.class(subject);
+            let batches = match class {
+                SubjectClass::Object if subject.object.object_type.as_str() == "user" => batches,
+                SubjectClass::Object | SubjectClass::AcceptedUserset => batches.div_ceil(4),
+                SubjectClass::OtherUserset => batches.div_ceil(16),
+            };
+            for (objects_per_type, is_exhaustive) in [(2, true), (rng.random_range(3..=4), false)] {
+                let mut circuit = Circuit::new(&schemas, subject, objects_per_type);
+                let probes = self.probes(&mut circuit);
+                let assumed = self.assumed(&mut circuit);
+                let mut smallest = circuit.space.all_batches();
+                for turn in 0..batches {
+                    let batch = if is_exhaustive { smallest.next() } else { Some(circuit.space.random_batch(rng)) };
+                    let Some(batch) = batch else { break };
+                    worlds += Lanes::BITS as usize;
+                    let bounds = circuit.evaluate(&batch);
+                    let Bounds { certain, possible } = &bounds;
+                    if turn == 0 && !is_exhaustive && rng.random_ratio(1, 8) {
+                        self.compare_with_reference(subject, &probes, &bounds, &circuit.space.world(&batch, 0));
+                    }
+                    let broken =
+                        assumed.iter().fold(0, |lanes, (has, lacks)| lanes | (possible[*has] & !certain[*lacks]));
+                    let at_least = circuit.space.sizes(&batch);
+                    for Probe { question, resource, has, lacks } in &probes {
+                        let known = &mut found[*question][class as usize];
+                        let no_smaller = known.as_ref().map_or(0, |it| at_least[it.world.relationships.len().min(11)]);
+                        let hits = certain[*has] & !possible[*lacks] & !broken & !no_smaller;
+                        let mut by_size = at_least[1..].iter().map(|larger| hits & !larger).chain([hits]);
+                        if let Some(lanes) = by_size.find(|lanes| *lanes != 0) {
+                            let world = circuit.space.world(&batch, lanes.trailing_zeros());
+                            *known = Some(Refutation { resource: resource.clone(), subject: subject.clone(), world });
+                        }
+                    }
+                }
+            }
+        }
+        (found, worlds)
+    }
+
+    /// The first object may be the subject's, and the second stands for all others.
+    fn probes(&self, circuit: &mut Circuit<'_>) -> Vec<Probe> {
+        let mut probes = Vec::new();
+        for (question, Question { object_type, has, lacks, .. }) in self.questions.iter().enumerate() {
+            for resource in [object(object_type, 0), object(object_type, 1)] {
+                let [has, lacks] = [has, lacks].map(|(side, rewrite)| circuit.has(*side, &resource, rewrite));
+                probes.push(Probe { question, resource, has, lacks });
+            }
+        }
+        probes
+    }
+
+    fn assumed(&self, circuit: &mut Circuit<'_>) -> Vec<(Wire, Wire)> {
+        let mut assumed = Vec::new();
+        for Implication { object_type, premise, conclusion } in &self.assumptions {
+            for object in circuit.objects(object_type) {
+                assumed.push((circuit.has(0, &object, premise), circuit.has(0, &object, conclusion)));
+            }
+        }
+        assumed
+    }
+
+    /// Keeps the circuit honest: in the first world of a batch, it must answer as the reference evaluator and the engine do.
+    fn compare_with_reference(&self, subject: &SubjectRef, probes: &[Probe], bounds: &Bounds, world: &World) {
+        for (side, schema) in self.schemas.iter().enumerate() {
+            let expressions = probes.iter().flat_map(|probe| {
+                let Question { has, lacks, .. } = &self.questions[probe.question];
+                let both = [(has, probe.has), (lacks, probe.lacks)].into_iter().filter(|(it, _)| it.0 == side);
+                both.map(|((_, rewrite), wire)| ((probe.resource.clone(), rewrite), wire))
+            });
+            let (asked, wires): (Vec<_>, Vec<_>) = expressions.unzip();
+            for ((truth, wire), asked) in
+                truths(schema, world, subject, &asked).into_iter().zip(wires.iter().copied()).zip(&asked)
+            {
+                let own = match (bounds.certain[wire] & 1, bounds.possible[wire] & 1) {
+                    (1, _) => Truth::True,
+                    (_, 0) => Truth::False,
+                    _ => Truth::Undefined,
+                };
+                assert_eq!(own, truth, "the circuit is wrong about {asked:?} for {subject} in {world}\n{self}");
+            }
+            if self.self_excluding().is_empty() {
+                let named = asked.iter().zip(&wires).filter_map(|((object, rewrite), wire)| {
+                    let Rewrite::Computed(name) = rewrite else { return None };
+                    Some(((object, name), bounds.certain[*wire] & 1 == 1))
+                });
+                let (named, own): (Vec<_>, Vec<_>) = named.unzip();
+                let other = &self.schemas[self.schemas.len() - 1 - side];
+                let decided = decisions(schema, other, world, subject, &named);
+                assert_eq!(own, decided, "the engine differs on {named:?} for {subject} in {world}\n{self}");
+            }
+        }
+    }
+
+    /// The members that exclude themselves in one of the schemas, over the relationships that any accepts.
+    pub(super) fn self_excluding(&self) -> BTreeSet<MemberName> {
+        self.schemas
+            .iter()
+            .zip(self.schemas.iter().rev())
+            .flat_map(|(schema, other)| self_excluding(schema, other))
+            .collect()
+    }
+
+    /// Whether the reference evaluator confirms a refutation, and finds the assumptions true of all that it names.
+    pub(super) fn confirms(&self, question: &Question, refutation: &Refutation) -> bool {
+        let Refutation { resource, subject, world } = refutation;
+        let is = |(side, rewrite): &(usize, Rewrite), truth| {
+            truths(&self.schemas[*side], world, subject, &[(resource.clone(), rewrite)]) == [truth]
+        };
+        let named = world.relationships.iter().flat_map(|it| [&it.key.resource, &it.key.subject.object]);
+        let mut named: Vec<_> =
+            named.chain([resource, &subject.object]).filter(|it| !it.object_id.is_wildcard()).collect();
+        named.sort();
+        named.dedup();
+        let holds = |it: &Implication| {
+            let objects = named.iter().filter(|object| object.object_type == it.object_type);
+            let asked: Vec<_> =
+                objects.flat_map(|at| [((*at).clone(), &it.premise), ((*at).clone(), &it.conclusion)]).collect();
+            truths(&self.schemas[0], world, subject, &asked)
+                .chunks(2)
+                .all(|pair| pair[0] == Truth::False || pair[1] == Truth::True)
+        };
+        is(&question.has, Truth::True) && is(&question.lacks, Truth::False) && self.assumptions.iter().all(holds)
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.schemas.iter().try_for_each(|schema| writeln!(f, "{}", schema_text(schema)))?;
+        self.assumptions.iter().try_for_each(|it| writeln!(f, "assume {}", claim_text(it, language(&self.schemas[0]))))
+    }
+}
+
+impl fmt::Display for Refutation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}, given {}", self.subject, self.resource, self.world)
+    }
+}

@@ -1,0 +1,272 @@
+//! Holds the verdicts of the prover against the worlds that the search has found, and counts them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_core::schema::{Implication, Member, Rewrite, Schema};
+use rand::rngs::StdRng;
+
+use super::changes::operands_mut;
+
+use super::generator::{member_mut, member_names};
+use super::search::{Case, Question, Refutation, Refutations, SubjectClass};
+use super::text::{claim_text, language};
+use super::worlds::World;
+use crate::{Budget, Example, Finding, FindingKind, Reason, Verdict, compare, findings, judge};
+
+/// How often each thing happened.
+#[derive(Debug, Default)]
+pub(super) struct Tally(pub(super) BTreeMap<&'static str, usize>);
+
+impl Tally {
+    pub(super) fn add(&mut self, what: &'static str, count: usize) {
+        *self.0.entry(what).or_default() += count;
+    }
+
+    pub(super) fn get(&self, what: &str) -> usize {
+        self.0.get(what).copied().unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FaultKind {
+    FalseProof,
+    FalseExample,
+    /// A smaller example exists, or one with a plainer subject.
+    PoorExample,
+    MissedExample,
+    UnfairReason,
+}
+
+#[derive(Debug)]
+pub(super) struct Fault {
+    pub(super) kind: FaultKind,
+    pub(super) text: String,
+}
+
+/// A case with what the search has found out about it.
+pub(super) struct Trial {
+    pub(super) case: Case,
+    pub(super) refutations: Vec<Refutations>,
+    pub(super) worlds: usize,
+}
+
+impl Case {
+    /// For each member, by type and name: its gains, and then its losses.
+    pub(super) fn of_change(old: Schema, new: Schema) -> Self {
+        let definitions = old.definitions.values().chain(new.definitions.values());
+        let members: BTreeSet<_> =
+            definitions.flat_map(|of| member_names(of).into_iter().map(|it| (&of.name, it))).collect();
+        let mut questions = Vec::new();
+        for (object_type, name) in members {
+            questions.extend([("gains", 1), ("losses", 0)].map(|(word, side)| Question {
+                name: format!("{word} {object_type}#{name}"),
+                object_type: object_type.clone(),
+                has: (side, Rewrite::Computed(name.clone())),
+                lacks: (1 - side, Rewrite::Computed(name.clone())),
+            }));
+        }
+        Self { schemas: vec![Arc::new(old), Arc::new(new)], assumptions: Vec::new(), questions }
+    }
+
+    pub(super) fn of_claims(schema: Schema, claims: Vec<Implication>, assumptions: Vec<Implication>) -> Self {
+        let question = |claim: Implication| Question {
+            name: claim_text(&claim, language(&schema)),
+            object_type: claim.object_type,
+            has: (0, claim.premise),
+            lacks: (0, claim.conclusion),
+        };
+        let questions = claims.into_iter().map(question).collect();
+        Self { schemas: vec![Arc::new(schema)], assumptions, questions }
+    }
+
+    /// What the prover says of each question, and its steps.
+    pub(super) fn verdicts(&self, budget: &Budget) -> (Vec<Verdict>, u64) {
+        if let [old, new] = &self.schemas[..] {
+            let comparison = compare(old, new, budget);
+            let names = comparison.members.iter().map(|it| format!("gains {}#{}", it.object_type, it.name));
+            assert!(names.eq(self.questions.iter().step_by(2).map(|it| it.name.clone())), "{comparison:?}\n{self}");
+            return (comparison.members.into_iter().flat_map(|it| [it.gains, it.losses]).collect(), comparison.steps);
+        }
+        let claims = self.questions.iter().cloned().map(|Question { object_type, has, lacks, .. }| Implication {
+            object_type,
+            premise: has.1,
+            conclusion: lacks.1,
+        });
+        let judgement = judge(&self.schemas[0], &claims.collect::<Vec<_>>(), &self.assumptions, budget);
+        assert_eq!(judgement.verdicts.len(), self.questions.len());
+        (judgement.verdicts, judgement.steps)
+    }
+
+    /// What is wrong with an example or a reason by itself, without a search.
+    pub(super) fn flaw(&self, question: &Question, verdict: &Verdict) -> Option<(FaultKind, String)> {
+        match verdict {
+            Verdict::Proved | Verdict::NoExample { .. } | Verdict::NotJudged(Reason::OutOfBudget) => None,
+            Verdict::Example(example) => {
+                let shown = refutation_of(example);
+                let stored = &shown.world.relationships;
+                let keys: BTreeSet<_> = stored.iter().map(|it| &it.key).collect();
+                let is_accepted =
+                    stored.iter().all(|it| self.schemas.iter().any(|schema| schema.check_tuple(it).is_ok()));
+                if keys.len() != stored.len() || !is_accepted || !self.confirms(question, &shown) {
+                    return Some((FaultKind::FalseExample, shown.to_string()));
+                }
+                let is_needless = |place: &usize| {
+                    let mut smaller = shown.clone();
+                    smaller.world.relationships.remove(*place);
+                    self.confirms(question, &smaller)
+                };
+                let needless = (0..stored.len()).find(is_needless)?;
+                Some((FaultKind::PoorExample, format!("{shown} holds without {}", stored[needless].key)))
+            }
+            Verdict::NotJudged(reason @ Reason::ExcludesItself { object_type, name }) => {
+                let member = (object_type.clone(), name.clone());
+                let is_fair = self.self_excluding().contains(&member);
+                (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
+            }
+            Verdict::NotJudged(reason @ Reason::ChangedCaveat(name)) => {
+                let caveats: Vec<_> = self.schemas.iter().filter_map(|it| it.caveats.get(name)).collect();
+                let is_fair = matches!(caveats[..], [old, new] if old != new);
+                (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
+            }
+        }
+    }
+}
+
+fn refutation_of(example: &Example) -> Refutation {
+    let world = World { relationships: example.relationships.clone(), context: example.context.clone() };
+    Refutation { resource: example.resource.clone(), subject: example.subject.clone(), world }
+}
+
+impl Trial {
+    /// Only comparisons speak of usersets that no relation accepts.
+    pub(super) fn new(case: Case, rng: &mut StdRng, batches: usize) -> Self {
+        let last = if case.schemas.len() == 2 { SubjectClass::OtherUserset } else { SubjectClass::AcceptedUserset };
+        let (refutations, worlds) = case.search(rng, last, batches);
+        Self { case, refutations, worlds }
+    }
+
+    /// The refutation of something that `verdict` says is proved.
+    pub(super) fn contradiction(&self, question: usize, verdict: &Verdict) -> Option<&Refutation> {
+        let classes = match verdict {
+            Verdict::Proved => 3,
+            Verdict::Example(example) if example.is_only_for_unaccepted_usersets => 2,
+            Verdict::Example(_) | Verdict::NoExample { .. } | Verdict::NotJudged(_) => 0,
+        };
+        let refutation = self.refutations[question][..classes].iter().flatten().next()?;
+        assert!(self.case.confirms(&self.case.questions[question], refutation), "{refutation}\n{}", self.case);
+        Some(refutation)
+    }
+
+    pub(super) fn faults(&self, verdicts: &[Verdict], tally: &mut Tally) -> Vec<Fault> {
+        tally.add("worlds", self.worlds);
+        let mut faults = Vec::new();
+        for (place, (question, verdict)) in self.case.questions.iter().zip(verdicts).enumerate() {
+            tally.add(self.label(place, verdicts), 1);
+            let false_proof = self.contradiction(place, verdict).map(|it| (FaultKind::FalseProof, it.to_string()));
+            let fault =
+                false_proof.or_else(|| self.case.flaw(question, verdict)).or_else(|| self.shortfall(place, verdict));
+            faults.extend(
+                fault.map(|(kind, text)| Fault { kind, text: format!("{}: {text}\n{}", question.name, self.case) }),
+            );
+        }
+        faults
+    }
+
+    /// Whether the search has done better than the prover.
+    fn shortfall(&self, question: usize, verdict: &Verdict) -> Option<(FaultKind, String)> {
+        let found = self.refutations[question].iter().flatten().next()?;
+        let shortfall = match verdict {
+            Verdict::Proved | Verdict::NotJudged(_) => None,
+            Verdict::NoExample { .. } => Some((FaultKind::MissedExample, found.to_string())),
+            Verdict::Example(example) => {
+                let shown = refutation_of(example);
+                let rank = |it: &Refutation| (self.case.class(&it.subject), it.world.relationships.len());
+                (rank(found) < rank(&shown)).then(|| (FaultKind::PoorExample, format!("{shown}\nrather than {found}")))
+            }
+        };
+        // The prover tries few values, and none on which two versions of a caveat disagree.
+        let first = &self.case.schemas[0];
+        let has_values = self.case.schemas.iter().any(|it| it.outline.uses_attributes || it.caveats != first.caveats);
+        shortfall.filter(|_| !has_values && self.case.self_excluding().is_empty())
+    }
+
+    fn label(&self, question: usize, verdicts: &[Verdict]) -> &'static str {
+        let is_refuted = self.refutations[question].iter().any(Option::is_some);
+        match &verdicts[question] {
+            Verdict::Proved if !self.case.assumptions.is_empty() => "proved under assumptions",
+            Verdict::Proved if self.case.schemas.len() == 1 => "proved claim",
+            Verdict::Proved if verdicts[question ^ 1].is_proved() => "proved both ways",
+            Verdict::Proved => "proved one way",
+            Verdict::Example(_) if !is_refuted => "example that the search missed",
+            Verdict::Example(example) if example.subject.relation.is_some() => "example for a userset",
+            Verdict::Example(example) if example.relationships.len() > 3 => "example of four relationships or more",
+            Verdict::Example(_) => "example",
+            Verdict::NoExample { .. } if is_refuted => "no example, though one exists",
+            Verdict::NoExample { .. } => "no example",
+            Verdict::NotJudged(Reason::ExcludesItself { .. }) => "not judged: excludes itself",
+            Verdict::NotJudged(Reason::ChangedCaveat(_)) => "not judged: changed caveat",
+            Verdict::NotJudged(Reason::OutOfBudget) => "not judged: out of budget",
+        }
+    }
+}
+
+/// Two kinds of warnings are proofs too: that no object has a permission, and that it is the same without an operand.
+pub(super) fn false_warnings(schema: &Schema, rng: &mut StdRng, batches: usize, tally: &mut Tally) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for finding in findings(schema, &Budget::for_warnings()) {
+        let Finding { object_type, permission, leaf, kind } = &finding;
+        let (case, last) = match kind {
+            FindingKind::NobodyCanHave => {
+                tally.add("warning: nobody can have it", 1);
+                let premise = Rewrite::Computed(permission.clone());
+                let claim = Implication { object_type: object_type.clone(), premise, conclusion: Rewrite::Nil };
+                (Case::of_claims(schema.clone(), vec![claim], Vec::new()), SubjectClass::Object)
+            }
+            FindingKind::OperandNeverMatters(operand) => {
+                tally.add("warning: an operand never matters", 1);
+                let mut shorter = schema.clone();
+                let Member::Permission(it) = member_mut(&mut shorter, object_type, permission) else {
+                    panic!("{finding:?}")
+                };
+                assert!(remove(&mut it.rewrite, operand, leaf.expect("an operand has a place")), "{finding:?}");
+                (Case::of_change(schema.clone(), shorter), SubjectClass::AcceptedUserset)
+            }
+            FindingKind::ArrowIgnoresSubject { .. } => continue,
+        };
+        let (refutations, worlds) = case.search(rng, last, batches);
+        tally.add("worlds", worlds);
+        let mut refuted = case
+            .questions
+            .iter()
+            .zip(&refutations)
+            .filter_map(|(it, found)| Some((it, found.iter().flatten().next()?)));
+        if let Some((question, refutation)) = refuted.next() {
+            assert!(case.confirms(question, refutation), "{refutation}\n{case}");
+            let text = format!("{finding:?}, but {}: {refutation}\n{case}", question.name);
+            faults.push(Fault { kind: FaultKind::FalseProof, text });
+        }
+    }
+    faults
+}
+
+/// Takes the operand that begins at the leaf `first` out of `rewrite`, and says whether it was there.
+fn remove(rewrite: &mut Rewrite, operand: &Rewrite, mut first: usize) -> bool {
+    let mut operands = operands_mut(rewrite);
+    let mut place = 0;
+    while let Some(leaves) = operands.get(place).map(|it| it.leaves().len()).filter(|leaves| *leaves <= first) {
+        first -= leaves;
+        place += 1;
+    }
+    match operands.get_mut(place) {
+        None => return false,
+        Some(part) if first > 0 || **part != *operand => return remove(part, operand, first),
+        Some(_) => {}
+    }
+    match rewrite {
+        Rewrite::Union(operands) | Rewrite::Intersection(operands) => drop(operands.remove(place)),
+        Rewrite::Exclusion(base, _) if place == 1 => *rewrite = (**base).clone(),
+        _ => return false,
+    }
+    true
+}
