@@ -1,115 +1,44 @@
-//! Proofs about schemas, for all relationships.
+//! Proofs about schemas, for all relationships: what a change allows, whether invariants hold, which parts do nothing.
+//!
+//! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal logic, and
+//! a check asks for its least solution. Every question here is whether one formula implies another.
+//!
+//! | step | in |
+//! |---|---|
+//! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
+//! | members that are built alike become one, which settles most questions | `system.rs` |
+//! | the others are proved by induction, one object at a time | `question.rs`, `induction.rs` |
+//! | failing that, small worlds are searched for an example | `search.rs`, `world.rs`, `values.rs` |
+//! | the engine confirms it | `replay.rs` |
+//!
+//! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and `mutants.rs` lets
+//! tests break each. Knows no stored data and words no answer; no check runs any of it.
 
 mod budget;
+mod circuit;
+mod comparison;
+mod components;
+mod findings;
+mod formula;
+mod induction;
+mod interner;
+mod invariants;
 mod mutants;
+mod question;
+mod replay;
+mod search;
+mod subjects;
+mod system;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests;
+mod translation;
+mod values;
 mod verdict;
-
-use std::sync::Arc;
-
-use quorate_core::model::{RelationName, TypeName};
-use quorate_core::schema::{Implication, Schema};
+mod vocabulary;
+mod world;
 
 pub use budget::Budget;
+pub use comparison::{Comparison, MemberComparison, Presence, compare};
+pub use findings::{Finding, FindingKind, findings};
+pub use invariants::{Judgement, judge};
 pub use verdict::{Example, Reason, Verdict};
-
-/// What a change of a schema allows and denies.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Comparison {
-    /// Each relation and permission of either schema, by type and name. Attributes are left out.
-    pub members: Vec<MemberComparison>,
-    /// The steps that it took.
-    pub steps: u64,
-}
-
-/// What a change does to one relation or permission.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberComparison {
-    /// The type that has it.
-    pub object_type: TypeName,
-    /// Its name.
-    pub name: RelationName,
-    /// Whether it is a relation in each schema that has it.
-    pub is_relation: bool,
-    /// Which schemas have it. A schema that lacks it denies it to everybody.
-    pub presence: Presence,
-    /// Proved: the new schema allows nothing more. An example is allowed by the new schema and not by the old.
-    pub gains: Verdict,
-    /// Proved: the new schema denies nothing that the old allows. An example is allowed by the old schema and not by the new.
-    pub losses: Verdict,
-}
-
-/// Which of two schemas have a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Presence {
-    /// Both.
-    Kept,
-    /// Only the new one.
-    Added,
-    /// Only the old one.
-    Removed,
-}
-
-/// The verdicts on invariants.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Judgement {
-    /// One for each invariant, in their order.
-    pub verdicts: Vec<Verdict>,
-    /// The steps that it took.
-    pub steps: u64,
-}
-
-/// A part of a permission that is probably a mistake.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// The type that has the permission.
-    pub object_type: TypeName,
-    /// The permission.
-    pub permission: RelationName,
-    /// Where the part begins, as an index into `Rewrite::leaves`; `None` for the whole permission.
-    pub leaf: Option<usize>,
-    /// What is odd.
-    pub kind: FindingKind,
-}
-
-/// What is odd about a part of a permission.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FindingKind {
-    /// No object can have the permission, whatever is stored.
-    NobodyCanHave,
-    /// The permission is the same without this operand. At most one is reported for a permission.
-    OperandNeverMatters(quorate_core::schema::Rewrite),
-    /// An arrow leads to a type whose objects are subjects too, and its target there does not depend on who asks.
-    ArrowIgnoresSubject {
-        /// The left side of the arrow.
-        tupleset: RelationName,
-        /// Its right side.
-        target: RelationName,
-        /// The type that it leads to.
-        subject_type: TypeName,
-    },
-}
-
-/// Compares two valid schemas, for all relationships that either accepts.
-#[must_use]
-pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
-    let _ = (old, new, budget);
-    Comparison { members: Vec::new(), steps: 0 }
-}
-
-/// Judges each invariant, for all relationships under which the assumptions hold.
-#[must_use]
-pub fn judge(schema: &Schema, invariants: &[Implication], assumptions: &[Implication], budget: &Budget) -> Judgement {
-    let _ = (schema, assumptions, budget);
-    Judgement { verdicts: vec![Verdict::NotJudged(Reason::OutOfBudget); invariants.len()], steps: 0 }
-}
-
-/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches.
-#[must_use]
-pub fn findings(schema: &Schema, budget: &Budget) -> Vec<Finding> {
-    let _ = (schema, budget);
-    Vec::new()
-}

@@ -1,0 +1,317 @@
+//! The parts of a schema that are probably mistakes, as far as that takes a proof. What is not proved is not reported.
+
+use std::collections::BTreeSet;
+
+use quorate_core::model::{RelationName, TypeName};
+use quorate_core::schema::{AllowedSubject, AttributeHolder, MAX_WARNINGS, Member, Rewrite, Schema};
+
+use crate::budget::{Budget, Exhausted, Meter};
+use crate::formula::Formula;
+use crate::question::{Prover, Question};
+use crate::subjects::{Tier, is_person};
+use crate::translation::Reading;
+use crate::vocabulary::Atom;
+
+/// A part of a permission that is probably a mistake.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The type that has the permission.
+    pub object_type: TypeName,
+    /// The permission.
+    pub permission: RelationName,
+    /// Where the part begins, as an index into `Rewrite::leaves`; `None` for the whole permission.
+    pub leaf: Option<usize>,
+    /// What is odd.
+    pub kind: FindingKind,
+}
+
+/// What is odd about a part of a permission.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FindingKind {
+    /// No object can have the permission, whatever is stored.
+    NobodyCanHave,
+    /// The permission is the same without this operand. At most one is reported for a permission.
+    OperandNeverMatters(Rewrite),
+    /// An arrow leads to a type whose objects are subjects too, and its target there does not depend on who asks.
+    ArrowIgnoresSubject {
+        /// The left side of the arrow.
+        tupleset: RelationName,
+        /// Its right side.
+        target: RelationName,
+        /// The type that it leads to.
+        subject_type: TypeName,
+    },
+}
+
+/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches: first those that let strangers in.
+#[must_use]
+pub fn findings(schema: &Schema, budget: &Budget) -> Vec<Finding> {
+    let mut meter = Meter::new(budget);
+    let Ok(prover) = Prover::of_schema(schema, &mut meter) else { return Vec::new() };
+    let mut inspection = Inspection { schema, prover, meter, found: Vec::new() };
+    // What was found before the steps ran out is still true.
+    let _ = inspection.run();
+    inspection.found
+}
+
+/// A permission: its type, its name and its rewrite.
+type Rule<'a> = (&'a TypeName, &'a RelationName, &'a Rewrite);
+
+fn rules(schema: &Schema) -> impl Iterator<Item = Rule<'_>> {
+    schema.definitions.values().flat_map(|definition| {
+        definition.members.iter().filter_map(|(name, member)| match member {
+            Member::Permission(permission) => Some((&definition.name, name, &permission.rewrite)),
+            Member::Relation(_) => None,
+        })
+    })
+}
+
+/// The kinds of subject that a member accepts.
+fn accepted<'a>(
+    schema: &'a Schema,
+    object_type: &TypeName,
+    name: &RelationName,
+) -> impl Iterator<Item = &'a AllowedSubject> + use<'a> {
+    let written = schema.member(object_type.as_str(), name.as_str()).and_then(Member::written);
+    written.into_iter().filter(|it| it.attribute.is_none()).flat_map(|it| &it.allowed).map(|it| &it.subject)
+}
+
+/// The types whose objects are meant to ask. A `folder` is a subject of `parent` too, but only so that arrows lead to it.
+fn plain_subjects(schema: &Schema) -> BTreeSet<&TypeName> {
+    let mut followed = BTreeSet::new();
+    let mut operands = BTreeSet::new();
+    let mut read_of_subject = BTreeSet::new();
+    let mut plain = BTreeSet::new();
+    for (object_type, name, rewrite) in rules(schema) {
+        for leaf in rewrite.leaves() {
+            match leaf {
+                Rewrite::Arrow { tupleset, .. } => _ = followed.insert((object_type, tupleset)),
+                Rewrite::Computed(operand) => _ = operands.insert((object_type, operand)),
+                Rewrite::Written => _ = operands.insert((object_type, name)),
+                Rewrite::Itself => _ = plain.insert(object_type),
+                Rewrite::Call(call) => {
+                    let read = call.attributes().filter(|it| it.holder == AttributeHolder::Subject);
+                    read_of_subject.extend(read.map(|it| &it.name));
+                }
+                Rewrite::Nil | Rewrite::Union(_) | Rewrite::Intersection(_) | Rewrite::Exclusion(..) => {}
+            }
+        }
+    }
+    for (object_type, definition) in &schema.definitions {
+        for (name, member) in &definition.members {
+            if member.attribute().is_some() && read_of_subject.contains(name) {
+                plain.insert(object_type);
+            }
+            if operands.contains(&(object_type, name)) || !followed.contains(&(object_type, name)) {
+                let objects =
+                    accepted(schema, object_type, name).filter(|it| !matches!(it, AllowedSubject::Userset(..)));
+                plain.extend(objects.map(AllowedSubject::subject_type));
+            }
+        }
+    }
+    // Somebody asks, even if the arrow is all that the schema says of people.
+    if plain.is_empty() {
+        plain.extend(schema.definitions.keys().filter(|it| is_person([schema; 2], it)));
+    }
+    plain
+}
+
+struct Inspection<'a> {
+    schema: &'a Schema,
+    prover: Prover<'a>,
+    meter: Meter<'a>,
+    found: Vec<Finding>,
+}
+
+/// A permission without one of its operands.
+struct Shortened<'a> {
+    operand: &'a Rewrite,
+    /// The index of the operand's first leaf.
+    leaf: usize,
+    rest: Rewrite,
+    /// Whether the rest can only allow more than the whole; otherwise only less.
+    is_wider: bool,
+}
+
+impl Inspection<'_> {
+    fn run(&mut self) -> Result<(), Exhausted> {
+        let schema = self.schema;
+        if schema.outline.uses_attributes {
+            let plain = plain_subjects(schema);
+            rules(schema).try_for_each(|rule| self.inspect_arrows(rule, &plain))?;
+        }
+        let mut alive = Vec::new();
+        for rule in rules(schema) {
+            if !self.is_dead(rule)? {
+                alive.push(rule);
+            }
+        }
+        for rule in alive {
+            self.inspect_operands(rule, rule.2, 0, false, &|rest| rest)?;
+        }
+        Ok(())
+    }
+
+    fn report(
+        &mut self,
+        (object_type, name, _): Rule<'_>,
+        leaf: Option<usize>,
+        kind: FindingKind,
+    ) -> Result<(), Exhausted> {
+        self.found.push(Finding { object_type: object_type.clone(), permission: name.clone(), leaf, kind });
+        if self.found.len() < MAX_WARNINGS { Ok(()) } else { Err(Exhausted) }
+    }
+
+    fn inspect_arrows(&mut self, rule: Rule<'_>, plain: &BTreeSet<&TypeName>) -> Result<(), Exhausted> {
+        for (leaf, part) in rule.2.leaves().into_iter().enumerate() {
+            let Rewrite::Arrow { tupleset, target, .. } = part else { continue };
+            let types = accepted(self.schema, rule.0, tupleset).map(AllowedSubject::subject_type);
+            for subject_type in types.filter(|it| plain.contains(it)) {
+                if self.ignores_subject(subject_type, target)? {
+                    let kind = FindingKind::ArrowIgnoresSubject {
+                        tupleset: tupleset.clone(),
+                        target: target.clone(),
+                        subject_type: subject_type.clone(),
+                    };
+                    self.report(rule, Some(leaf), kind)?;
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether calls decide the member, and nothing that tells one object that asks from another.
+    fn ignores_subject(&mut self, object_type: &TypeName, name: &RelationName) -> Result<bool, Exhausted> {
+        let formula = self.prover.term(0, object_type, name).formula;
+        let cone = self.prover.system.cone(&self.prover.translation.vocabulary, [formula], &mut self.meter)?;
+        let names_subject =
+            |it: &Atom| matches!(it, Atom::IsSubject { relation: None, .. } | Atom::SubjectHasType { .. });
+        Ok(cone.atoms().any(|it| matches!(it, Atom::Flag(_) | Atom::Holds { .. })) && !cone.atoms().any(names_subject))
+    }
+
+    /// Reports a permission that nobody can have, unless it says so itself, or the core warns of its arrow.
+    fn is_dead(&mut self, rule: Rule<'_>) -> Result<bool, Exhausted> {
+        self.meter.spend(1)?;
+        let (object_type, name, rewrite) = rule;
+        let premise = self.prover.term(0, object_type, name);
+        let mut conclusion = premise.clone();
+        conclusion.formula = Formula::FALSE;
+        let question = Question { object_type: object_type.clone(), premise, conclusion };
+        if !self.prover.proves(&question, Tier::Objects, &mut self.meter) {
+            return Ok(false);
+        }
+        let translated =
+            self.prover.translation.rewrite(&Reading::asked(0, object_type, name), rewrite, &mut self.meter)?;
+        if translated != Formula::FALSE {
+            self.report(rule, None, FindingKind::NobodyCanHave)?;
+        }
+        Ok(true)
+    }
+
+    /// Reports the first operand within `part` that never matters, and returns whether there is one. `rebuild` gives the
+    /// permission with something else in the place of `part`. The depth of a rewrite bounds the recursion.
+    fn inspect_operands(
+        &mut self,
+        rule: Rule<'_>,
+        part: &Rewrite,
+        mut leaf: usize,
+        is_negated: bool,
+        rebuild: &dyn Fn(Rewrite) -> Rewrite,
+    ) -> Result<bool, Exhausted> {
+        let operands: Vec<&Rewrite> = match part {
+            Rewrite::Union(operands) | Rewrite::Intersection(operands) => operands.iter().collect(),
+            Rewrite::Exclusion(base, removed) => vec![base, removed],
+            Rewrite::Nil
+            | Rewrite::Itself
+            | Rewrite::Written
+            | Rewrite::Computed(_)
+            | Rewrite::Arrow { .. }
+            | Rewrite::Call(_) => {
+                return Ok(false);
+            }
+        };
+        let is_exclusion = matches!(part, Rewrite::Exclusion(..));
+        let replaced = |at: usize, by: Option<Rewrite>| {
+            let mut rest: Vec<Rewrite> = operands.iter().copied().cloned().collect();
+            rest.splice(at..=at, by);
+            rebuild(match (part, &mut rest[..]) {
+                (_, [only]) => only.clone(),
+                (Rewrite::Exclusion(..), [base, removed]) => {
+                    Rewrite::Exclusion(base.clone().into(), removed.clone().into())
+                }
+                (Rewrite::Union(_), _) => Rewrite::Union(rest),
+                _ => Rewrite::Intersection(rest),
+            })
+        };
+        for (at, operand) in operands.iter().copied().enumerate() {
+            let is_wider = matches!(part, Rewrite::Union(_)) == is_negated;
+            // What is constantly false stands there on purpose, or has a warning of its own.
+            if self.formula(rule, operand, is_negated != (is_exclusion && at == 1))? != Formula::FALSE {
+                if (!is_exclusion || at == 1)
+                    && self.is_same(rule, Shortened { operand, leaf, rest: replaced(at, None), is_wider })?
+                {
+                    return Ok(true);
+                }
+                let is_negated = is_negated != (is_exclusion && at == 1);
+                if self.inspect_operands(rule, operand, leaf, is_negated, &|by| replaced(at, Some(by)))? {
+                    return Ok(true);
+                }
+            }
+            leaf += operand.leaves().len();
+        }
+        Ok(false)
+    }
+
+    fn formula(
+        &mut self,
+        (object_type, name, _): Rule<'_>,
+        part: &Rewrite,
+        excludes: bool,
+    ) -> Result<Formula, Exhausted> {
+        let Prover { translation, system, .. } = &mut self.prover;
+        let at = Reading { excludes, ..Reading::asked(0, object_type, name) };
+        let translated = translation.rewrite(&at, part, &mut self.meter)?;
+        system.import(translation, translated, &mut self.meter)
+    }
+
+    /// Reports the operand if the permission is the same without it.
+    fn is_same(&mut self, rule: Rule<'_>, shortened: Shortened<'_>) -> Result<bool, Exhausted> {
+        let (object_type, name, rewrite) = rule;
+        let Shortened { operand, leaf, rest, is_wider } = shortened;
+        let mut terms = [(); 2].map(|()| self.prover.term(0, object_type, name));
+        if terms[0].paradox.is_some() {
+            return Ok(false);
+        }
+        terms[usize::from(is_wider)].formula = self.formula(rule, rewrite, false)?;
+        terms[usize::from(!is_wider)].formula = self.formula(rule, &rest, false)?;
+        let [premise, conclusion] = terms;
+        let question = Question { object_type: object_type.clone(), premise, conclusion };
+        if !self.prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter) || !self.survives(rule, rest)? {
+            return Ok(false);
+        }
+        self.report(rule, Some(leaf), FindingKind::OperandNeverMatters(operand.clone()))?;
+        Ok(true)
+    }
+
+    /// Where a permission refers to itself, `rest` was compared with the whole still in that place. The operand may be where
+    /// the recursion ends, so only a comparison with the changed schema tells.
+    fn survives(&mut self, (object_type, name, _): Rule<'_>, rest: Rewrite) -> Result<bool, Exhausted> {
+        let variable = self.prover.translation.find(Reading::asked(0, object_type, name));
+        if variable.is_some_and(|it| !self.prover.system.is_recursive[it.0]) {
+            return Ok(true);
+        }
+        let mut changed = self.schema.clone();
+        if let Some(Member::Permission(permission)) =
+            changed.definitions.get_mut(object_type).and_then(|it| it.members.get_mut(name))
+        {
+            permission.rewrite = rest;
+        }
+        let mut prover = Prover::of_change(self.schema, &changed, &mut self.meter)?;
+        Ok([0, 1].into_iter().all(|side| {
+            let [premise, conclusion] = [side, 1 - side].map(|side| prover.term(side, object_type, name));
+            let question = Question { object_type: object_type.clone(), premise, conclusion };
+            prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter)
+        }))
+    }
+}

@@ -1,0 +1,193 @@
+//! Gives the objects of an example their names, and has the real engine confirm it.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::{self, CheckContext, CheckError, Plan};
+use quorate_core::model::{
+    Decision, ObjectId, ObjectRef, RelationName, Revision, StoreId, SubjectRef, TimestampMs, Tuple, TupleKey, TypeName,
+};
+use quorate_core::schema::Schema;
+use quorate_core::store::{MemoryStore, OverlayReader, TupleReader};
+
+use crate::budget::{Exhausted, Meter};
+use crate::question::Question;
+use crate::subjects::is_person;
+use crate::verdict::Example;
+use crate::vocabulary::Side;
+use crate::world::{Object, Relationship, Target};
+
+const STEPS_PER_CHECK: usize = 50;
+const PEOPLE: [&str; 4] = ["ann", "bob", "cai", "dee"];
+
+/// An example that the engine has not seen yet.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub(crate) example: Example,
+    /// The objects that it names.
+    objects: Vec<(Object, ObjectRef)>,
+}
+
+impl Candidate {
+    /// Orders the relationships from the resource outwards, and names each object when it first appears.
+    pub(crate) fn new(
+        schemas: [&Schema; 2],
+        resource: Object,
+        subject: (Object, Option<RelationName>),
+        mut relationships: Vec<Relationship>,
+        context: CaveatContext,
+    ) -> Self {
+        let mut names = Names { schemas, objects: Vec::new() };
+        // A person who asks is the first of the people; otherwise the resource is the first of its type.
+        if is_person(schemas, &subject.0.0) {
+            names.of(&subject.0);
+        }
+        let mut order = vec![resource.clone()];
+        let mut tuples = Vec::new();
+        for next in 0.. {
+            let Some(from) = order.get(next).or(relationships.first().map(|it| &it.resource)).cloned() else { break };
+            let resource = names.of(&from);
+            for Relationship { relation, target, qualifiers, .. } in
+                relationships.extract_if(.., |it| it.resource == from)
+            {
+                let subject = match target {
+                    Target::Object(object, relation) => {
+                        order.push(object.clone());
+                        SubjectRef { object: names.of(&object), relation }
+                    }
+                    Target::Spelled(object_type, id) => SubjectRef::direct(object_ref(&object_type, &id)),
+                };
+                tuples.push(Tuple { key: TupleKey { resource: resource.clone(), relation, subject }, qualifiers });
+            }
+        }
+        let example = Example {
+            resource: names.of(&resource),
+            subject: SubjectRef { object: names.of(&subject.0), relation: subject.1 },
+            relationships: tuples,
+            context,
+            is_only_for_unaccepted_usersets: false,
+        };
+        Self { example, objects: names.objects }
+    }
+}
+
+struct Names<'a> {
+    schemas: [&'a Schema; 2],
+    objects: Vec<(Object, ObjectRef)>,
+}
+
+impl Names<'_> {
+    /// `user:ann`, `user:bob`; `folder:f`, `folder:f2`.
+    fn of(&mut self, object: &Object) -> ObjectRef {
+        if let Some((_, name)) = self.objects.iter().find(|(known, _)| known == object) {
+            return name.clone();
+        }
+        let object_type = &object.0;
+        let earlier = self.objects.iter().filter(|(known, _)| known.0 == *object_type).count();
+        let last_part = object_type.as_str().rsplit('/').next().unwrap_or_default();
+        let letter = last_part.chars().find(char::is_ascii_alphabetic).unwrap_or('x');
+        let id = match PEOPLE.get(earlier).filter(|_| is_person(self.schemas, object_type)) {
+            Some(person) => (*person).to_owned(),
+            None if earlier == 0 => letter.to_string(),
+            None => format!("{letter}{}", earlier + 1),
+        };
+        self.objects.push((object.clone(), object_ref(object_type, &id)));
+        object_ref(object_type, &id)
+    }
+}
+
+fn object_ref(object_type: &TypeName, id: &str) -> ObjectRef {
+    ObjectRef {
+        object_type: object_type.clone(),
+        object_id: ObjectId::kept(id).expect("a name, `*` or a spelled value"),
+    }
+}
+
+/// What the engine says of a candidate.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Replayed {
+    Confirmed,
+    Rejected,
+    /// It is an example, but an assumption does not hold for this other subject.
+    BreaksAssumption(Object),
+}
+
+/// The engine, for two schemas.
+pub(crate) struct Replay<'a> {
+    pub(crate) schemas: [&'a Schema; 2],
+    plans: [OnceCell<Plan>; 2],
+}
+
+impl<'a> Replay<'a> {
+    pub(crate) fn new(schemas: [&'a Schema; 2]) -> Self {
+        Self { schemas, plans: Default::default() }
+    }
+
+    pub(crate) fn run(
+        &self,
+        candidate: &Candidate,
+        question: &Question,
+        assumptions: &[Question],
+        meter: &mut Meter<'_>,
+    ) -> Result<Replayed, Exhausted> {
+        let Example { resource, subject, relationships, context, .. } = &candidate.example;
+        meter.spend(STEPS_PER_CHECK * (1 + relationships.len()))?;
+        if !relationships.iter().all(|tuple| self.schemas.iter().any(|schema| schema.check_tuple(tuple).is_ok())) {
+            return Ok(Replayed::Rejected);
+        }
+        let empty = MemoryStore::new().read(StoreId::DEFAULT, Revision::ZERO).expect("a new store is at revision zero");
+        let view = OverlayReader::new(Box::new(empty), Revision::ZERO, relationships.iter().cloned());
+        let context = CheckContext::without_suspensions(TimestampMs(0), context.clone());
+        let mut is_broken = |question: &Question, resource: &ObjectRef, subject: &SubjectRef| {
+            meter.spend(2 * STEPS_PER_CHECK)?;
+            let [premise, conclusion] = [&question.premise, &question.conclusion]
+                .map(|it| self.allows(it.side, &view, resource, &it.name, subject, &context));
+            Ok(match (premise, conclusion) {
+                (Some(false), _) | (_, Some(true)) => Some(false),
+                (Some(true), Some(false)) => Some(true),
+                (None, _) | (_, None) => None,
+            })
+        };
+        if is_broken(question, resource, subject)? != Some(true) {
+            return Ok(Replayed::Rejected);
+        }
+        let others = candidate.objects.iter().map(|(object, name)| (Some(object), SubjectRef::direct(name.clone())));
+        for (other, subject) in [(None, subject.clone())].into_iter().chain(others) {
+            for assumption in assumptions {
+                for (_, resource) in candidate.objects.iter().filter(|(object, _)| object.0 == assumption.object_type) {
+                    if is_broken(assumption, resource, &subject)? != Some(false) {
+                        return Ok(other.cloned().map_or(Replayed::Rejected, Replayed::BreaksAssumption));
+                    }
+                }
+            }
+        }
+        Ok(Replayed::Confirmed)
+    }
+
+    /// `None` if the check is conditional or fails. A schema allows nothing that it has no name for.
+    fn allows(
+        &self,
+        side: Side,
+        view: &dyn TupleReader,
+        resource: &ObjectRef,
+        name: &RelationName,
+        subject: &SubjectRef,
+        context: &CheckContext,
+    ) -> Option<bool> {
+        let schema = self.schemas[side];
+        if schema.attribute(resource.object_type.as_str(), name.as_str()).is_some() {
+            return Some(false);
+        }
+        let plan = self.plans[side].get_or_init(|| Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side]));
+        match engine::check(plan, view, resource, name, subject, context, &engine::Budget::default()) {
+            Ok(outcome) => match outcome.decision {
+                Decision::Allowed => Some(true),
+                Decision::Denied => Some(false),
+                Decision::Conditional { .. } => None,
+            },
+            Err(CheckError::UnknownDefinition { .. } | CheckError::UnknownRelation { .. }) => Some(false),
+            Err(_) => None,
+        }
+    }
+}

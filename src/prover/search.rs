@@ -1,0 +1,195 @@
+//! Searches the small worlds for the example with the fewest relationships. Keeps only what the engine has confirmed.
+
+use quorate_core::model::TypeName;
+
+use crate::budget::{Exhausted, Meter};
+use crate::circuit::Lit;
+use crate::formula::Formula;
+use crate::question::Question;
+use crate::replay::{Candidate, Replay, Replayed};
+use crate::subjects::{SubjectKind, Tier};
+use crate::system::Cone;
+use crate::verdict::Example;
+use crate::world::{Object, Relationship, StoredContexts, Target, World};
+
+/// What is searched for.
+pub(crate) struct Search<'a> {
+    pub(crate) question: &'a Question,
+    /// Has the question and the assumptions.
+    pub(crate) cone: &'a Cone<'a>,
+    pub(crate) assumptions: &'a [Question],
+    /// What the assumptions say of each object of a type.
+    pub(crate) assumed: &'a [(TypeName, Formula)],
+    pub(crate) replay: &'a Replay<'a>,
+    /// The number of objects of each type.
+    pub(crate) size: usize,
+}
+
+impl Search<'_> {
+    /// Replaces `best` by each smaller example for a subject of this kind. It stays valid if the steps run out.
+    pub(crate) fn improve(
+        &self,
+        kind: &SubjectKind,
+        best: &mut Option<Example>,
+        contexts: &mut StoredContexts,
+        meter: &mut Meter<'_>,
+    ) -> Result<(), Exhausted> {
+        // The resource is the first object of its type. A subject of the same type is another one, or that one.
+        let is_alike = kind.object_type == self.question.object_type && self.size > 1;
+        for subject in [self.size - 1].into_iter().chain(is_alike.then_some(0)) {
+            if best.as_ref().is_some_and(|it| it.relationships.is_empty()) {
+                break;
+            }
+            let world = World::new(self.replay.schemas, self.size, contexts);
+            Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new() }.run(best, meter)?;
+        }
+        Ok(())
+    }
+}
+
+/// The search for one subject.
+struct Attempt<'a> {
+    search: &'a Search<'a>,
+    world: World<'a>,
+    kind: &'a SubjectKind,
+    /// The number of the subject's object.
+    subject: usize,
+    /// The other subjects for which the world obeys the assumptions.
+    others: Vec<Object>,
+    /// Literal `n` is true if more than `n` rows are stored. Empty until it is needed.
+    counter: Vec<Lit>,
+}
+
+/// A confirmed example, and which rows of the world it has.
+struct Solution {
+    example: Example,
+    is_stored: Vec<bool>,
+}
+
+impl Solution {
+    fn rows(&self) -> usize {
+        self.is_stored.iter().filter(|it| **it).count()
+    }
+}
+
+impl Attempt<'_> {
+    fn run(&mut self, best: &mut Option<Example>, meter: &mut Meter<'_>) -> Result<(), Exhausted> {
+        let question = self.search.question;
+        let mut wanted = vec![(question.premise.formula, true)];
+        wanted.extend(self.kind.is_known[question.conclusion.side].then_some((question.conclusion.formula, false)));
+        self.require(&wanted, self.kind, self.subject, meter)?;
+        let at_most = best.as_ref().map(|it| it.relationships.len() - 1);
+        let Some(mut found) = self.solve(at_most, &[], meter)? else { return Ok(()) };
+        let result = self.refine(&mut found, meter);
+        if best.as_ref().is_none_or(|it| found.example.relationships.len() < it.relationships.len()) {
+            *best = Some(found.example);
+        }
+        result
+    }
+
+    /// Demands values of formulas on the resource, and the assumptions everywhere, for one subject.
+    fn require(
+        &mut self,
+        wanted: &[(Formula, bool)],
+        kind: &SubjectKind,
+        subject: usize,
+        meter: &mut Meter<'_>,
+    ) -> Result<(), Exhausted> {
+        let Search { cone, assumed, size, .. } = *self.search;
+        let on_resource = wanted.iter().map(|(formula, holds)| (cone.index(*formula), 1, *holds));
+        let demands: Vec<_> = on_resource.chain(assumed.iter().map(|(_, it)| (cone.index(*it), size, true))).collect();
+        let roots: Vec<_> = demands.iter().map(|(part, objects, _)| (*part, *objects)).collect();
+        let values = self.world.evaluate(cone, &roots, kind, subject, meter)?;
+        for (part, objects, holds) in demands {
+            for value in &values[part][..objects] {
+                self.world.circuit.require(vec![if holds { *value } else { !*value }]);
+            }
+        }
+        Ok(())
+    }
+
+    fn refine(&mut self, found: &mut Solution, meter: &mut Meter<'_>) -> Result<(), Exhausted> {
+        // Leaving rows out is cheap, and keeps the counter narrow.
+        loop {
+            let is_smaller = self.world.circuit.input();
+            let mut one_goes = vec![!is_smaller];
+            let mut assumed = vec![is_smaller];
+            for (row, is_stored) in self.world.rows.iter().zip(&found.is_stored) {
+                if *is_stored { &mut one_goes } else { &mut assumed }.push(!row.is_stored);
+            }
+            self.world.circuit.require(one_goes);
+            let Some(smaller) = self.solve(None, &assumed, meter)? else { break };
+            *found = smaller;
+        }
+        while let Some(fewer) = found.rows().checked_sub(1) {
+            let Some(smaller) = self.solve(Some(fewer), &[], meter)? else { break };
+            *found = smaller;
+        }
+        // Among the smallest, one is easier to read if it has no cycle within a type, no caveat and no wildcard.
+        let blemishes: [fn(&Relationship) -> bool; 3] = [
+            |it| matches!(&it.target, Target::Object(to, _) if to.0 == it.resource.0 && to.1 <= it.resource.1),
+            |it| !it.qualifiers.is_empty(),
+            |it| matches!(&it.target, Target::Spelled(_, id) if id == "*"),
+        ];
+        let mut avoided = Vec::new();
+        for is_blemish in blemishes {
+            let rows = || self.world.rows.iter().zip(&found.is_stored).filter(|(row, _)| is_blemish(&row.relationship));
+            let assumed: Vec<Lit> = rows().map(|(row, _)| !row.is_stored).chain(avoided.iter().copied()).collect();
+            if rows().any(|(_, is_stored)| *is_stored) {
+                match self.solve(Some(found.rows()), &assumed, meter)? {
+                    Some(plainer) if plainer.example.relationships.len() <= found.example.relationships.len() => {
+                        *found = plainer;
+                    }
+                    Some(_) | None => continue,
+                }
+            }
+            avoided = assumed;
+        }
+        Ok(())
+    }
+
+    /// A confirmed example with at most so many rows, under `assumed`.
+    fn solve(
+        &mut self,
+        at_most: Option<usize>,
+        assumed: &[Lit],
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Solution>, Exhausted> {
+        let Search { question, assumptions, replay, .. } = *self.search;
+        loop {
+            let mut assumed = assumed.to_vec();
+            if let Some(at_most) = at_most.filter(|it| *it < self.world.rows.len()) {
+                if at_most >= self.counter.len() {
+                    let rows: Vec<Lit> = self.world.rows.iter().map(|row| row.is_stored).collect();
+                    meter.spend(rows.len() * at_most)?;
+                    self.counter = self.world.circuit.count(&rows, at_most + 2);
+                }
+                assumed.push(!self.counter[at_most]);
+            }
+            if !self.world.circuit.solve(&assumed, meter)? {
+                return Ok(None);
+            }
+            let Some((relationships, context)) = self.world.data(meter)? else { continue };
+            let resource = (question.object_type.clone(), 0);
+            let subject = ((self.kind.object_type.clone(), self.subject), self.kind.relation.clone());
+            let candidate = Candidate::new(replay.schemas, resource, subject, relationships, context);
+            match replay.run(&candidate, question, assumptions, meter)? {
+                Replayed::Confirmed => {
+                    let is_stored = self.world.rows.iter().map(|row| self.world.circuit.is_true(row.is_stored));
+                    return Ok(Some(Solution { example: candidate.example, is_stored: is_stored.collect() }));
+                }
+                Replayed::BreaksAssumption(other) if !self.others.contains(&other) => {
+                    let object_type = other.0.clone();
+                    let kind = SubjectKind { object_type, relation: None, tier: Tier::Objects, is_known: [true; 2] };
+                    self.require(&[], &kind, other.1, meter)?;
+                    self.others.push(other);
+                    self.counter.clear();
+                }
+                Replayed::BreaksAssumption(_) | Replayed::Rejected => {
+                    let differs = self.world.choices().into_iter().map(|choice| !choice).collect();
+                    self.world.circuit.require(differs);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Who may ask: each type of object and each userset. A question is decided for each kind of subject, or for many at once.
+
+use std::collections::BTreeSet;
+
+use foldhash::HashSet;
+use quorate_core::model::{RelationName, TypeName};
+use quorate_core::schema::{AllowedSubject, Member, Schema};
+
+use crate::mutants::Mutant;
+use crate::vocabulary::Atom;
+
+/// Groups of subjects, in the order in which people would like to see them in an example.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Tier {
+    Objects,
+    /// Usersets that a relation of either schema accepts.
+    AcceptedUsersets,
+    OtherUsersets,
+}
+
+/// The objects of a type, or one userset of each.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct SubjectKind {
+    pub(crate) object_type: TypeName,
+    pub(crate) relation: Option<RelationName>,
+    pub(crate) tier: Tier,
+    /// Whether each schema defines it. One that does not, allows it nothing.
+    pub(crate) is_known: [bool; 2],
+}
+
+/// The subjects that one proof is about.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Askers {
+    Kind(SubjectKind),
+    /// What tells the kinds of the tier apart is left open, so a proof holds for each of them.
+    Tier(Tier),
+}
+
+impl Askers {
+    /// The value of `atom`, if it is the same for all these subjects in all data.
+    pub(crate) fn value_of(&self, atom: &Atom) -> Option<bool> {
+        match (atom, self) {
+            (Atom::IsSubject { object_type, relation, .. }, Self::Kind(kind)) => {
+                (*object_type != kind.object_type || *relation != kind.relation).then_some(false)
+            }
+            (Atom::IsSubject { tier, .. }, Self::Tier(own)) => (tier != own).then_some(false),
+            (Atom::SubjectHasType { object_type, with_usersets }, Self::Kind(kind)) => {
+                Some(*object_type == kind.object_type && (*with_usersets || kind.relation.is_none()))
+            }
+            (Atom::SubjectHasType { with_usersets, .. }, Self::Tier(own)) => {
+                (!with_usersets && *own != Tier::Objects).then_some(false)
+            }
+            (Atom::Wildcard(_) | Atom::Unknown(_) | Atom::Flag(_) | Atom::Holds { .. }, _) => None,
+        }
+    }
+}
+
+/// All kinds of subject of two schemas.
+#[derive(Debug)]
+pub(crate) struct Subjects {
+    /// By tier; within one, those first that look like people.
+    pub(crate) kinds: Vec<SubjectKind>,
+    /// The last tier that asks.
+    pub(crate) last_tier: Tier,
+    accepted: BTreeSet<(TypeName, RelationName)>,
+}
+
+impl Subjects {
+    pub(crate) fn of(schemas: [&Schema; 2], last_tier: Tier) -> Self {
+        let definitions = || schemas.into_iter().flat_map(|schema| schema.definitions.values());
+        let allowed = definitions().flat_map(|it| it.members.values()).filter_map(Member::written);
+        let accepted: BTreeSet<_> = allowed
+            .flat_map(|relation| &relation.allowed)
+            .filter_map(|kind| match &kind.subject {
+                AllowedSubject::Userset(object_type, name) => Some((object_type.clone(), name.clone())),
+                AllowedSubject::Direct(_) | AllowedSubject::Wildcard(_) => None,
+            })
+            .collect();
+        let mut subjects = Self { kinds: Vec::new(), last_tier, accepted };
+        let mut seen = HashSet::default();
+        for schema in schemas {
+            for (object_type, definition) in &schema.definitions {
+                let usersets = definition.members.iter().filter(|(_, it)| it.attribute().is_none());
+                for relation in [None].into_iter().chain(usersets.map(|(name, _)| Some(name))) {
+                    let tier = relation.map_or(Tier::Objects, |name| subjects.tier_of(object_type, name));
+                    let is_known = schemas.map(|it| match relation {
+                        None => it.definitions.contains_key(object_type),
+                        Some(name) => it.member(object_type.as_str(), name.as_str()).is_some(),
+                    });
+                    // Otherwise each new permission, and the first attribute of a type, would be a new kind of subject.
+                    let is_by_product = tier == Tier::OtherUsersets || schema.is_value_type(object_type.as_str());
+                    let asks = tier <= last_tier && (is_known == [true; 2] || !is_by_product);
+                    if asks && seen.insert((object_type, relation)) {
+                        let object_type = object_type.clone();
+                        subjects.kinds.push(SubjectKind { object_type, relation: relation.cloned(), tier, is_known });
+                    }
+                }
+            }
+        }
+        subjects.kinds.sort_by_cached_key(|kind| {
+            let name = kind.object_type.as_str();
+            (kind.tier, !name.ends_with("user"), !is_person(schemas, &kind.object_type))
+        });
+        if Mutant::NoUsersetSubjects.is_on() {
+            subjects.kinds.retain(|kind| kind.tier == Tier::Objects);
+        }
+        if Mutant::OneTypeOfSubject.is_on() {
+            let first = subjects.kinds.first().cloned();
+            subjects.kinds.retain(|kind| kind.tier != Tier::Objects || Some(kind) == first.as_ref());
+        }
+        if Mutant::UnknownSubjectsAreKnown.is_on() {
+            subjects.kinds.iter_mut().for_each(|kind| kind.is_known = [true; 2]);
+        }
+        subjects
+    }
+
+    pub(crate) fn tier_of(&self, object_type: &TypeName, name: &RelationName) -> Tier {
+        let is_accepted = self.accepted.contains(&(object_type.clone(), name.clone()));
+        if is_accepted { Tier::AcceptedUsersets } else { Tier::OtherUsersets }
+    }
+}
+
+/// Whether the objects of a type look like people. That decides only the order and the names in examples.
+pub(crate) fn is_person(schemas: [&Schema; 2], object_type: &TypeName) -> bool {
+    let has_no_relation = |schema: &Schema| {
+        let mut members = schema.definitions.get(object_type).into_iter().flat_map(|it| it.members.values());
+        !schema.is_value_type(object_type.as_str())
+            && members.all(|member| member.written().is_none() || member.attribute().is_some())
+    };
+    object_type.as_str().ends_with("user") || schemas.into_iter().all(has_no_relation)
+}
+
+/// Tells which kinds of subject some formulas can tell apart.
+#[derive(Debug, Default)]
+pub(crate) struct Mentions<'a> {
+    kinds: HashSet<(&'a TypeName, Option<&'a RelationName>)>,
+    types: HashSet<&'a TypeName>,
+}
+
+impl<'a> Mentions<'a> {
+    /// Of the formulas that have these atoms.
+    pub(crate) fn of(atoms: impl Iterator<Item = &'a Atom>) -> Self {
+        let mut mentions = Self::default();
+        for atom in atoms {
+            if let Atom::IsSubject { object_type, relation, .. } = atom {
+                mentions.kinds.insert((object_type, relation.as_ref()));
+            } else if let Atom::SubjectHasType { object_type, .. } = atom {
+                mentions.types.insert(object_type);
+            }
+        }
+        mentions
+    }
+
+    /// The first of each class of `kinds`, which are of one tier. Within a class, [`Askers::value_of`] is the same for each
+    /// of the atoms, and the same schemas know the subject. A proof uses nothing else of a kind, so it holds for the class.
+    pub(crate) fn representatives<'k>(&self, kinds: impl Iterator<Item = &'k SubjectKind>) -> Vec<&'k SubjectKind> {
+        let mut seen = HashSet::default();
+        let is_new = |kind: &&'k SubjectKind| {
+            self.kinds.contains(&(&kind.object_type, kind.relation.as_ref()))
+                || seen.insert((self.types.contains(&kind.object_type).then_some(&kind.object_type), kind.is_known))
+        };
+        kinds.filter(is_new).collect()
+    }
+}

@@ -1,0 +1,414 @@
+//! All data over a few objects of each type, cycles included, as a circuit. A solution is turned into relationships.
+//!
+//! Nothing here can make a proof wrong, and the engine confirms each example.
+
+use std::collections::BTreeMap;
+
+use foldhash::HashMap;
+use quorate_core::caveat::{Caveat, CaveatContext};
+use quorate_core::model::{CaveatName, CaveatUse, Qualifiers, RelationName, TypeName};
+use quorate_core::schema::{AllowedSubject, AttributeHolder, Schema};
+use serde_json::{Map, Value as Json};
+
+use crate::budget::{Exhausted, Meter};
+use crate::circuit::{Circuit, Lit};
+use crate::components::{components, is_cycle};
+use crate::formula::Node;
+use crate::interner::Interner;
+use crate::subjects::{Askers, SubjectKind};
+use crate::system::Cone;
+use crate::values::{Constraint, Term, find_values, spellings, stored_context};
+use crate::verdict::Example;
+use crate::vocabulary::{Atom, Attribute, Invocation, LabelId, Operand};
+
+/// For a caveat and a result: the context to store, as text; `None` if no values were found.
+pub(crate) type StoredContexts = HashMap<(CaveatName, bool), Option<String>>;
+
+/// An object: its type, and its number among those of the type.
+pub(crate) type Object = (TypeName, usize);
+
+/// The subject of a relationship.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Target {
+    Object(Object, Option<RelationName>),
+    /// A wildcard or a value: its type and id.
+    Spelled(TypeName, String),
+}
+
+/// A relationship between objects that have no names yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Relationship {
+    pub(crate) resource: Object,
+    pub(crate) relation: RelationName,
+    pub(crate) target: Target,
+    pub(crate) qualifiers: Qualifiers,
+}
+
+/// A relationship that may be stored.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) is_stored: Lit,
+    /// Without its value, if [`Row::unknown`] is set.
+    pub(crate) relationship: Relationship,
+    /// The unknown for its value, if it is of an attribute other than a `bool`.
+    unknown: Option<usize>,
+}
+
+/// What needs a value.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Unknown {
+    /// The attribute of the object with this number.
+    Attribute(Attribute, usize),
+    Context(String),
+}
+
+/// A call on one object, by one subject.
+struct Instance<'a> {
+    caveat: &'a Caveat,
+    invocation: &'a Invocation,
+    /// The numbers of the object and of the subject; 0 for one that is not read.
+    holders: [usize; 2],
+    holds: Lit,
+    /// Whether each of its attributes has a usable value.
+    is_known: Lit,
+}
+
+/// The circuit.
+pub(crate) struct World<'a> {
+    pub(crate) circuit: Circuit,
+    pub(crate) rows: Vec<Row>,
+    schemas: [&'a Schema; 2],
+    /// The number of objects of each type.
+    size: usize,
+    contexts: &'a mut StoredContexts,
+    edges: HashMap<(LabelId, usize, usize), Lit>,
+    /// The rows of each key, which differ in their qualifiers.
+    keys: HashMap<(&'a TypeName, &'a RelationName, &'a AllowedSubject, usize, usize), Vec<Lit>>,
+    /// For each unknown that is an attribute: whether it is stored, or for a `bool`, whether `true` and `false` are.
+    attributes: HashMap<usize, Vec<Lit>>,
+    unknowns: Interner<Unknown>,
+    results: HashMap<(&'a Invocation, [usize; 2]), Lit>,
+    instances: Vec<Instance<'a>>,
+}
+
+impl<'a> World<'a> {
+    pub(crate) fn new(schemas: [&'a Schema; 2], size: usize, contexts: &'a mut StoredContexts) -> Self {
+        Self {
+            circuit: Circuit::new(),
+            rows: Vec::new(),
+            schemas,
+            size,
+            contexts,
+            edges: HashMap::default(),
+            keys: HashMap::default(),
+            attributes: HashMap::default(),
+            unknowns: Interner::default(),
+            results: HashMap::default(),
+            instances: Vec::new(),
+        }
+    }
+
+    /// For each part of the cone and each object, whether the part holds for the subject with this number. `roots` are the
+    /// parts that are wanted, each with how many of the objects it is wanted for.
+    pub(crate) fn evaluate(
+        &mut self,
+        cone: &Cone<'a>,
+        roots: &[(usize, usize)],
+        kind: &SubjectKind,
+        subject: usize,
+        meter: &mut Meter<'_>,
+    ) -> Result<Vec<Vec<Lit>>, Exhausted> {
+        let askers = Askers::Kind(kind.clone());
+        let wanted = self.wanted(cone, roots, &cone.possible(&askers, meter)?);
+        let mut values = vec![vec![self.circuit.constant(false); self.size]; wanted.len()];
+        meter.spend(2 * wanted.len())?;
+        for component in components(&cone.inputs) {
+            // Until the least solution is reached, each round makes a variable true on one more object.
+            let mut rounds = 1;
+            if is_cycle(&component, &cone.inputs) {
+                let recursive = component.iter().filter(|it| wanted[**it] > 0 && cone.node(**it).variable().is_some());
+                let mut bodies: Vec<usize> = recursive.map(|part| cone.inputs[*part][0]).collect();
+                bodies.sort_unstable();
+                bodies.dedup();
+                rounds += self.size * bodies.len();
+            }
+            for part in (0..rounds).flat_map(|_| component.iter().copied()) {
+                for object in 0..wanted[part] {
+                    let inputs = cone.inputs[part].iter().map(|input| values[*input][object]);
+                    values[part][object] = match cone.node(part) {
+                        Node::Atom(id) => {
+                            let atom = cone.vocabulary.atom(*id);
+                            match askers.value_of(atom) {
+                                Some(value) => self.circuit.constant(value),
+                                None => self.atom(cone, atom, [object, subject], meter)?,
+                            }
+                        }
+                        Node::Not(_) => !self.circuit.or(inputs.collect()),
+                        Node::And(_) => self.circuit.and(inputs.collect()),
+                        Node::Or(_) | Node::Here(_) => self.circuit.or(inputs.collect()),
+                        Node::Any(label, _) => self.any(cone, *label, object, &values[cone.inputs[part][0]], meter)?,
+                        Node::Every(label, _) => {
+                            let lacks: Vec<Lit> = values[cone.inputs[part][0]].iter().map(|it| !*it).collect();
+                            !self.any(cone, *label, object, &lacks, meter)?
+                        }
+                    };
+                }
+                self.circuit.charge(meter)?;
+            }
+        }
+        Ok(values)
+    }
+
+    /// For each part, on how many objects its value matters and may be true.
+    fn wanted(&self, cone: &Cone<'_>, roots: &[(usize, usize)], possible: &[bool]) -> Vec<usize> {
+        let mut wanted = vec![0; possible.len()];
+        let mut open = roots.to_vec();
+        while let Some((part, objects)) = open.pop() {
+            if possible[part] && wanted[part] < objects {
+                wanted[part] = objects;
+                let objects =
+                    if matches!(cone.node(part), Node::Any(..) | Node::Every(..)) { self.size } else { objects };
+                open.extend(cone.inputs[part].iter().map(|input| (*input, objects)));
+            }
+        }
+        wanted
+    }
+
+    /// Whether a relationship with the label leads from the object to one whose literal in `targets` is true.
+    fn any(
+        &mut self,
+        cone: &Cone<'a>,
+        label: LabelId,
+        from: usize,
+        targets: &[Lit],
+        meter: &mut Meter<'_>,
+    ) -> Result<Lit, Exhausted> {
+        let never = self.circuit.constant(false);
+        let mut ways = Vec::new();
+        for (to, target) in targets.iter().enumerate().filter(|(_, target)| **target != never) {
+            let edge = self.edge(cone, label, from, to, meter)?;
+            ways.push(self.circuit.and(vec![edge, *target]));
+        }
+        Ok(self.circuit.or(ways))
+    }
+
+    fn edge(
+        &mut self,
+        cone: &Cone<'a>,
+        id: LabelId,
+        from: usize,
+        to: usize,
+        meter: &mut Meter<'_>,
+    ) -> Result<Lit, Exhausted> {
+        if let Some(known) = self.edges.get(&(id, from, to)) {
+            return Ok(*known);
+        }
+        let label = cone.vocabulary.label(id);
+        let mut qualifiers = Qualifiers { caveat: None, expires_at: label.kind.expires.then_some(Example::EXPIRATION) };
+        if let Some(name) = &label.kind.caveat {
+            // An example does not rest on the difference between two versions of a caveat.
+            let [holds, also] = label.holds;
+            let context = if holds == also { self.context(name, holds, meter)? } else { None };
+            let Some(context_json) = context else { return Ok(self.circuit.constant(false)) };
+            qualifiers.caveat = Some(CaveatUse { name: name.to_string(), context_json });
+        }
+        let target = match label.kind.subject.clone() {
+            AllowedSubject::Direct(of) => Target::Object((of, to), None),
+            AllowedSubject::Userset(of, name) => Target::Object((of, to), Some(name)),
+            AllowedSubject::Wildcard(of) => Target::Spelled(of, "*".to_owned()),
+        };
+        let resource = (label.object_type.clone(), from);
+        let is_stored = self.row(Relationship { resource, relation: label.relation.clone(), target, qualifiers }, None);
+        let rivals = self.keys.entry((&label.object_type, &label.relation, &label.kind.subject, from, to)).or_default();
+        rivals.iter().for_each(|rival| self.circuit.require(vec![!*rival, !is_stored]));
+        rivals.push(is_stored);
+        self.edges.insert((id, from, to), is_stored);
+        Ok(is_stored)
+    }
+
+    fn context(&mut self, name: &CaveatName, holds: bool, meter: &mut Meter<'_>) -> Result<Option<String>, Exhausted> {
+        let key = (name.clone(), holds);
+        if !self.contexts.contains_key(&key) {
+            let versions: Vec<&Caveat> = self.schemas.iter().filter_map(|it| Some(&**it.caveats.get(name)?)).collect();
+            let text = |context: CaveatContext| if context.is_empty() { String::new() } else { context.to_json_text() };
+            self.contexts.insert(key.clone(), stored_context(&versions, holds, meter)?.map(text));
+        }
+        Ok(self.contexts[&key].clone())
+    }
+
+    fn row(&mut self, relationship: Relationship, unknown: Option<usize>) -> Lit {
+        let is_stored = self.circuit.input();
+        self.rows.push(Row { is_stored, relationship, unknown });
+        is_stored
+    }
+
+    /// An atom that the kind of the subject does not decide. `holders` are the numbers of the object and of the subject.
+    fn atom(
+        &mut self,
+        cone: &Cone<'a>,
+        atom: &'a Atom,
+        holders: [usize; 2],
+        meter: &mut Meter<'_>,
+    ) -> Result<Lit, Exhausted> {
+        Ok(match atom {
+            Atom::IsSubject { .. } | Atom::SubjectHasType { .. } => self.circuit.constant(holders[0] == holders[1]),
+            Atom::Wildcard(label) => self.edge(cone, *label, holders[0], 0, meter)?,
+            Atom::Unknown(attribute) => self.is_unknown(attribute, holders),
+            Atom::Flag(attribute) => self.attribute(attribute, holders).1[0],
+            Atom::Holds { invocation, version } => {
+                let of_holder = |holder, number| if invocation.reads(holder) { number } else { 0 };
+                let holders =
+                    [of_holder(AttributeHolder::Object, holders[0]), of_holder(AttributeHolder::Subject, holders[1])];
+                let defined = |side: usize| self.schemas[side].caveats.get(&invocation.caveat);
+                let caveat = defined(version.unwrap_or(0)).or(defined(1)).expect("a schema defines what it calls");
+                // Both versions of a caveat share the literal, so no example rests on their difference.
+                let holds = *self.results.entry((invocation, holders)).or_insert_with(|| self.circuit.input());
+                let known = invocation.attributes().map(|attribute| !self.is_unknown(attribute, holders)).collect();
+                let is_known = self.circuit.and(known);
+                self.instances.push(Instance { caveat, invocation, holders, holds, is_known });
+                holds
+            }
+        })
+    }
+
+    fn is_unknown(&mut self, attribute: &Attribute, holders: [usize; 2]) -> Lit {
+        let stored = self.attribute(attribute, holders).1;
+        if attribute.is_bool() { self.circuit.and(stored) } else { !stored[0] }
+    }
+
+    /// The unknown for the attribute, and the literals of its rows.
+    fn attribute(&mut self, attribute: &Attribute, holders: [usize; 2]) -> (usize, Vec<Lit>) {
+        let holder = holders[usize::from(attribute.is_of_subject)];
+        let stored = Attribute { is_of_subject: false, ..attribute.clone() };
+        let unknown = self.unknowns.intern(Unknown::Attribute(stored, holder)) as usize;
+        if !self.attributes.contains_key(&unknown) {
+            let ids: &[&str] = if attribute.is_bool() { &["true", "false"] } else { &[""] };
+            let value_type = TypeName::new(attribute.value_type.name()).expect("the names of value types are valid");
+            let rows = ids.iter().map(|id| {
+                let relationship = Relationship {
+                    resource: (attribute.holder_type.clone(), holder),
+                    relation: attribute.name.clone(),
+                    target: Target::Spelled(value_type.clone(), (*id).to_owned()),
+                    qualifiers: Qualifiers::default(),
+                };
+                self.row(relationship, id.is_empty().then_some(unknown))
+            });
+            let rows = rows.collect();
+            self.attributes.insert(unknown, rows);
+        }
+        (unknown, self.attributes[&unknown].clone())
+    }
+
+    /// The literals that decide which data a solution stands for, each as it is true in the last one.
+    pub(crate) fn choices(&self) -> Vec<Lit> {
+        let all = self.rows.iter().map(|row| row.is_stored).chain(self.instances.iter().map(|it| it.holds));
+        all.map(|literal| self.as_chosen(literal)).collect()
+    }
+
+    fn as_chosen(&self, literal: Lit) -> Lit {
+        if self.circuit.is_true(literal) { literal } else { !literal }
+    }
+
+    /// The relationships and the context of the last solution. `None` if no values were found that give the calls their
+    /// results; the solver then learns to avoid these results.
+    pub(crate) fn data(
+        &mut self,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<(Vec<Relationship>, CaveatContext)>, Exhausted> {
+        meter.spend(self.rows.len() / 8 + self.instances.len())?;
+        let known: Vec<usize> =
+            (0..self.instances.len()).filter(|at| self.circuit.is_true(self.instances[*at].is_known)).collect();
+        let constraints: Vec<_> = known.into_iter().map(|at| self.constraint(at)).collect();
+        let mut values = BTreeMap::new();
+        for group in groups(&constraints) {
+            let group: Vec<_> = group.into_iter().filter_map(|at| constraints.get(at)).collect();
+            match self.values_for(&group, meter)? {
+                Some(found) => values.extend(found),
+                None => return self.learn_conflict(group, meter).map(|()| None),
+            }
+        }
+        let mut relationships = Vec::new();
+        for Row { relationship, unknown, .. } in self.rows.iter().filter(|row| self.circuit.is_true(row.is_stored)) {
+            let (Some(unknown), Target::Spelled(value_type, _)) = (unknown, &relationship.target) else {
+                relationships.push(relationship.clone());
+                continue;
+            };
+            let Unknown::Attribute(attribute, _) = self.unknowns.get(*unknown as u32) else { continue };
+            let of = attribute.value_type;
+            // Where no call reads it, because another of its attributes is unknown, any value will do.
+            let any = ["1", "1s", "2030-01-01T00:00:00Z", "10.0.0.1"].into_iter().find_map(|it| of.spell(it).ok());
+            for id in values.get(unknown).and_then(|it| spellings(of, it)).unwrap_or(any.into_iter().collect()) {
+                relationships
+                    .push(Relationship { target: Target::Spelled(value_type.clone(), id), ..relationship.clone() });
+            }
+        }
+        let context = values.into_iter().filter_map(|(unknown, value)| match self.unknowns.get(unknown as u32) {
+            Unknown::Context(name) => Some((name.clone(), value)),
+            Unknown::Attribute(..) => None,
+        });
+        Ok(Some((relationships, CaveatContext::from_map(context.collect::<Map<_, _>>()).unwrap_or_default())))
+    }
+
+    /// What the last solution asks of a call, and the literals by which it does.
+    fn constraint(&mut self, instance: usize) -> (Constraint<'a>, Vec<Lit>) {
+        let Instance { caveat, invocation, holders, holds, is_known } = self.instances[instance];
+        let mut reasons = vec![is_known, self.as_chosen(holds)];
+        let mut arguments = Vec::new();
+        for (parameter, operand) in &invocation.operands {
+            let term = match operand {
+                Operand::Constant(json) => Term::Known(json.clone()),
+                Operand::Context(name) => Term::Unknown(self.unknowns.intern(Unknown::Context(name.clone())) as usize),
+                Operand::Attribute(attribute) if attribute.is_bool() => {
+                    let is_true = self.attribute(attribute, holders).1[0];
+                    reasons.push(self.as_chosen(is_true));
+                    Term::Known(self.circuit.is_true(is_true).into())
+                }
+                Operand::Attribute(attribute) => Term::Unknown(self.attribute(attribute, holders).0),
+            };
+            arguments.push((parameter.as_str(), term));
+        }
+        (Constraint { caveat, arguments, holds: self.circuit.is_true(holds) }, reasons)
+    }
+
+    fn values_for(
+        &self,
+        group: &[&(Constraint<'_>, Vec<Lit>)],
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<BTreeMap<usize, Json>>, Exhausted> {
+        let is_storable = |unknown: usize, json: &Json| match self.unknowns.get(unknown as u32) {
+            Unknown::Attribute(attribute, _) => spellings(attribute.value_type, json).is_some(),
+            Unknown::Context(_) => true,
+        };
+        find_values(&group.iter().map(|it| &it.0).collect::<Vec<_>>(), &is_storable, meter)
+    }
+
+    /// Forbids the fewest of the constraints that still have no values.
+    fn learn_conflict(
+        &mut self,
+        mut group: Vec<&(Constraint<'_>, Vec<Lit>)>,
+        meter: &mut Meter<'_>,
+    ) -> Result<(), Exhausted> {
+        for at in (0..group.len()).rev() {
+            let left_out = group.remove(at);
+            if self.values_for(&group, meter)?.is_some() {
+                group.insert(at, left_out);
+            }
+        }
+        self.circuit.require(group.iter().flat_map(|it| &it.1).map(|reason| !*reason).collect());
+        Ok(())
+    }
+}
+
+/// The indexes of the constraints, in groups that share no unknown.
+fn groups(constraints: &[(Constraint<'_>, Vec<Lit>)]) -> Vec<Vec<usize>> {
+    let mut first_readers = HashMap::default();
+    let mut edges = vec![Vec::new(); constraints.len()];
+    for (at, (constraint, _)) in constraints.iter().enumerate() {
+        for (unknown, _) in constraint.unknowns() {
+            let first = *first_readers.entry(unknown).or_insert(at);
+            edges[at].push(first);
+            edges[first].push(at);
+        }
+    }
+    components(&edges)
+}
