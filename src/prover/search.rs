@@ -78,6 +78,10 @@ impl Attempt<'_> {
         let mut wanted = vec![(question.premise.formula, true)];
         wanted.extend(self.kind.is_known[question.conclusion.side].then_some((question.conclusion.formula, false)));
         self.require(&wanted, self.kind, self.subject, meter)?;
+        for object in [(question.object_type.clone(), 0), (self.kind.object_type.clone(), self.subject)] {
+            let exists = self.world.exists(object);
+            self.world.circuit.require(vec![exists]);
+        }
         let at_most = best.as_ref().map(|it| it.relationships.len() - 1);
         let Some(mut found) = self.solve(at_most, &[], meter)? else { return Ok(()) };
         let result = self.refine(&mut found, meter);
@@ -87,7 +91,7 @@ impl Attempt<'_> {
         result
     }
 
-    /// Demands values of formulas on the resource, and the assumptions everywhere, for one subject.
+    /// Demands values of formulas on the resource, and the assumptions on all objects, for one subject.
     fn require(
         &mut self,
         wanted: &[(Formula, bool)],
@@ -96,13 +100,20 @@ impl Attempt<'_> {
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
         let Search { cone, assumed, size, .. } = *self.search;
-        let on_resource = wanted.iter().map(|(formula, holds)| (cone.index(*formula), 1, *holds));
-        let demands: Vec<_> = on_resource.chain(assumed.iter().map(|(_, it)| (cone.index(*it), size, true))).collect();
-        let roots: Vec<_> = demands.iter().map(|(part, objects, _)| (*part, *objects)).collect();
+        let on_resource = wanted.iter().map(|(formula, _)| (cone.index(*formula), 1));
+        let roots: Vec<_> =
+            on_resource.chain(assumed.iter().map(|(_, formula)| (cone.index(*formula), size))).collect();
         let values = self.world.evaluate(cone, &roots, kind, subject, meter)?;
-        for (part, objects, holds) in demands {
-            for value in &values[part][..objects] {
-                self.world.circuit.require(vec![if holds { *value } else { !*value }]);
+        for (formula, holds) in wanted {
+            let value = values[cone.index(*formula)][0];
+            self.world.circuit.require(vec![if *holds { value } else { !value }]);
+        }
+        // An object that the example does not name does not exist, so no assumption asks for its relationships.
+        let asks = self.world.exists((kind.object_type.clone(), subject));
+        for (object_type, formula) in assumed {
+            for (object, value) in values[cone.index(*formula)].iter().enumerate() {
+                let exists = self.world.exists((object_type.clone(), object));
+                self.world.circuit.require(vec![!asks, !exists, *value]);
             }
         }
         Ok(())

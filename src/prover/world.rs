@@ -81,6 +81,7 @@ pub(crate) struct World<'a> {
     /// The number of objects of each type.
     size: usize,
     contexts: &'a mut StoredContexts,
+    objects: HashMap<Object, Lit>,
     edges: HashMap<(LabelId, usize, usize), Lit>,
     /// The rows of each key, which differ in their qualifiers.
     keys: HashMap<(&'a TypeName, &'a RelationName, &'a AllowedSubject, usize, usize), Vec<Lit>>,
@@ -99,6 +100,7 @@ impl<'a> World<'a> {
             schemas,
             size,
             contexts,
+            objects: HashMap::default(),
             edges: HashMap::default(),
             keys: HashMap::default(),
             attributes: HashMap::default(),
@@ -236,8 +238,18 @@ impl<'a> World<'a> {
         Ok(self.contexts[&key].clone())
     }
 
+    /// A literal that is true if a stored relationship names the object.
+    pub(crate) fn exists(&mut self, object: Object) -> Lit {
+        *self.objects.entry(object).or_insert_with(|| self.circuit.input())
+    }
+
     fn row(&mut self, relationship: Relationship, unknown: Option<usize>) -> Lit {
         let is_stored = self.circuit.input();
+        let target = if let Target::Object(object, _) = &relationship.target { Some(object) } else { None };
+        for object in target.into_iter().chain([&relationship.resource]) {
+            let exists = self.exists(object.clone());
+            self.circuit.require(vec![!is_stored, exists]);
+        }
         self.rows.push(Row { is_stored, relationship, unknown });
         is_stored
     }
