@@ -89,3 +89,135 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
     }
     Comparison { members, steps: meter.spent }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use quorate_core::engine::CancelToken;
+    use quorate_core::schema::spicedb;
+
+    use super::*;
+
+    /// In `text`, `PART` stands for one part and then for the other.
+    fn compared(text: &str, parts: [&str; 2], budget: &Budget) -> Comparison {
+        let [old, new] = parts.map(|part| Arc::new(spicedb::parse(&text.replace("PART", part)).expect("valid")));
+        compare(&old, &new, budget)
+    }
+
+    fn shown(verdict: &Verdict) -> String {
+        let Verdict::Example(example) = verdict else { return format!("{verdict:?}") };
+        let mut text = format!("{} on {}:", example.subject, example.resource);
+        for tuple in &example.relationships {
+            text += &format!(" {}", tuple.key);
+            text.extend(tuple.qualifiers.caveat.as_ref().map(|it| format!("[{}:{}]", it.name, it.context_json)));
+        }
+        text.extend((!example.context.is_empty()).then(|| format!(" with {}", example.context)));
+        text
+    }
+
+    fn of_view(text: &str, parts: [&str; 2]) -> [String; 2] {
+        let members = compared(text, parts, &Budget::default()).members;
+        let view = members.iter().find(|it| it.name.as_str() == "view" && it.object_type.as_str() == "document");
+        let view = view.expect("documents have it");
+        [shown(&view.gains), shown(&view.losses)]
+    }
+
+    const FOLDERS: &str = "definition user {}
+        definition folder { relation parent: folder; relation viewer: user; permission view = viewer + parent->view }
+        definition document {
+            relation parent: folder; relation viewer: user; relation owner: user
+            permission edit = owner; permission view = PART
+        }";
+
+    #[test]
+    fn an_example_reads_from_the_resource_outwards() {
+        let gain = "user:ann on document:d: document:d#parent@folder:f folder:f#viewer@user:ann";
+        assert_eq!(of_view(FOLDERS, ["viewer + edit", "viewer + edit + parent->view"]), [gain, "Proved"]);
+        let chain =
+            "user:ann on document:d: document:d#parent@folder:f folder:f#parent@folder:f2 folder:f2#viewer@user:ann";
+        assert_eq!(of_view(FOLDERS, ["parent->view", "parent->viewer"]), ["Proved", chain]);
+    }
+
+    #[test]
+    fn a_userset_that_no_relation_accepts_is_told_apart() {
+        let members = compared(FOLDERS, ["viewer + owner", "viewer + edit"], &Budget::default()).members;
+        let [unproved] = &members.iter().filter(|it| !it.gains.is_proved()).collect::<Vec<_>>()[..] else { panic!() };
+        assert_eq!(shown(&unproved.gains), "document:d#edit on document:d:");
+        assert!(matches!(&unproved.gains, Verdict::Example(it) if it.is_only_for_unaccepted_usersets));
+    }
+
+    #[test]
+    fn an_example_has_values_for_attributes_caveats_and_the_context() {
+        let text = "use attributes
+            caveat above(have int, need int) { have > need }
+            definition user { attribute rank: int }
+            definition document { relation guest: user with above; attribute level: int; permission view = PART }";
+        assert_eq!(
+            of_view(text, ["nil", "guest"])[0],
+            r#"user:ann on document:d: document:d#guest@user:ann[above:{"have":1,"need":0}]"#
+        );
+        assert_eq!(
+            of_view(text, ["nil", "above(level, 7) & above(subject.rank, level) & above(context.hour, 20)"])[0],
+            r#"user:ann on document:d: document:d#level@int:8 user:ann#rank@int:1000 with {"hour":21}"#
+        );
+        assert_eq!(of_view(text, ["above(level, 3)", "above(level, 4)"])[0], "NoExample { objects_per_type: 4 }");
+    }
+
+    #[test]
+    fn a_changed_caveat_is_not_judged_where_it_matters() {
+        let text = "definition user {}\ncaveat late(hour int) { PART }
+            definition document { relation viewer: user with late; permission view = viewer }";
+        assert_eq!(of_view(text, ["hour > 17", "hour > 18"]), ["NotJudged(ChangedCaveat(late))"; 2]);
+        assert_eq!(of_view(text, ["hour > 17", "hour\n// In the evening.\n>17"]), ["Proved"; 2]);
+    }
+
+    #[test]
+    fn a_member_that_excludes_itself_is_the_same_only_if_it_is_untouched() {
+        let text = "definition user {}
+            definition document { relation parent: document; relation viewer: user; permission view = PART }";
+        let odd = "viewer - parent->view";
+        assert_eq!(of_view(text, [odd, &format!("{odd}; permission other = viewer")]), ["Proved"; 2]);
+        let [gains, losses] = of_view(text, [odd, "viewer"]);
+        assert!(gains.starts_with("user:ann on"), "{gains}");
+        assert_eq!(losses, "NotJudged(ExcludesItself { object_type: document, name: view })");
+    }
+
+    #[test]
+    fn members_that_come_and_go_are_compared_with_nothing() {
+        let parts = ["viewer; permission gone = owner", "viewer; relation fresh: user"];
+        let mut members = compared(FOLDERS, parts, &Budget::default()).members;
+        members.retain(|it| it.presence != Presence::Kept);
+        let found: Vec<_> = members
+            .iter()
+            .map(|it| (it.presence, it.is_relation, it.gains.is_proved(), it.losses.is_proved()))
+            .collect();
+        assert_eq!(found, [(Presence::Added, true, false, true), (Presence::Removed, false, true, false)]);
+    }
+
+    #[test]
+    fn nothing_is_judged_for_a_caller_that_has_left() {
+        let budget = Budget::default().on_behalf_of(CancelToken::until(Instant::now()));
+        let members = compared(FOLDERS, ["viewer", "owner"], &budget).members;
+        assert!(members.len() == 8 && members.iter().all(|it| it.gains == Verdict::NotJudged(Reason::OutOfBudget)));
+    }
+
+    #[test]
+    fn long_chains_need_little_stack_and_end_with_the_budget() {
+        let budget = Budget { steps: 1_000_000, ..Budget::default() };
+        for (length, link) in [(5000, "owner & step"), (200, "parent->step"), (2000, "step0 + step")] {
+            let chain: String = (0..length).map(|at| format!("permission step{at} = {link}{}\n", at + 1)).collect();
+            let text = format!(
+                "definition user {{}}\ndefinition document {{ relation parent: document; relation owner: user\n\
+                 relation viewer: user\n{chain}permission step{length} = PART }}"
+            );
+            let run = || compared(&text, ["owner & viewer", "owner"], &budget);
+            let thread = std::thread::Builder::new().stack_size(1 << 20);
+            let comparison = std::thread::scope(|scope| {
+                thread.spawn_scoped(scope, run).expect("a thread").join().expect("no panic")
+            });
+            assert!(comparison.steps < 2 * budget.steps, "{link}: {}", comparison.steps);
+            assert!(comparison.members.iter().all(|it| !it.name.as_str().starts_with("step") || !it.gains.is_proved()));
+        }
+    }
+}

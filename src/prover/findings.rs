@@ -315,3 +315,103 @@ impl Inspection<'_> {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::Language;
+    use quorate_core::schema::{openfga, spicedb};
+
+    use super::*;
+
+    fn shown(schema: &Schema, budget: &Budget) -> Vec<String> {
+        let show = |Finding { object_type, permission, leaf, kind }| {
+            let what = match kind {
+                FindingKind::NobodyCanHave => "nobody".to_owned(),
+                FindingKind::OperandNeverMatters(operand) => format!("without {}", operand.to_text(Language::Spicedb)),
+                FindingKind::ArrowIgnoresSubject { tupleset, target, subject_type } => {
+                    format!("{tupleset} to {subject_type}#{target}")
+                }
+            };
+            format!("{object_type}#{permission} {leaf:?}: {what}")
+        };
+        findings(schema, budget).into_iter().map(show).collect()
+    }
+
+    fn in_folder(permissions: &str) -> Vec<String> {
+        let text = format!(
+            "definition user {{}}\ndefinition team {{}}\ndefinition folder {{ relation parent: folder; relation owner: user; \
+             relation viewer: user; relation banned: user; relation team: team; {permissions} }}"
+        );
+        shown(&spicedb::parse(&text).expect("valid"), &Budget::for_warnings())
+    }
+
+    #[test]
+    fn a_permission_that_nobody_can_have_is_found() {
+        for dead in ["owner & team", "owner - (owner + viewer)", "owner & parent->view"] {
+            assert_eq!(in_folder(&format!("permission view = {dead}")), ["folder#view None: nobody"], "{dead}");
+        }
+        for meant in ["nil", "parent->veiw", "owner & viewer", "owner + nil", "owner - parent->view"] {
+            assert_eq!(in_folder(&format!("permission view = {meant}")), [""; 0], "{meant}");
+        }
+    }
+
+    #[test]
+    fn an_operand_that_never_matters_is_found_with_its_place() {
+        for (rewrite, expected) in [
+            ("viewer + edit + owner", "Some(2): without owner"),
+            ("(viewer + banned) - banned", "Some(1): without banned"),
+            ("viewer - (banned + team)", "Some(2): without team"),
+            ("edit & owner", "Some(0): without edit"),
+            ("viewer + (viewer & owner)", "Some(1): without viewer & owner"),
+            ("owner + parent->owner + parent->view", "Some(1): without parent->owner"),
+        ] {
+            let found = in_folder(&format!("permission edit = owner + parent->edit; permission view = {rewrite}"));
+            assert_eq!(found, [format!("folder#view {expected}")], "{rewrite}");
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_recursion_matters() {
+        assert_eq!(in_folder("permission edit = owner + view; permission view = viewer + edit"), [""; 0]);
+    }
+
+    #[test]
+    fn models_have_findings_too() {
+        let model = "model\n  schema 1.1\ntype user\ntype doc\n  relations\n    define owner: [user]\n    \
+                     define editor: [user] or owner\n    define viewer: [user] or editor or owner\n";
+        let found = shown(&openfga::parse(model).expect("valid"), &Budget::for_warnings());
+        assert_eq!(found, ["doc#viewer Some(2): without owner"]);
+    }
+
+    #[test]
+    fn an_arrow_to_people_must_depend_on_who_asks() {
+        let found = |boss: &str, club: &str| {
+            let text = format!(
+                "use attributes\nuse self\ndefinition user {{ attribute chief: bool; permission boss = {boss} }}\n\
+                 definition league {{ attribute open: bool; permission view = open }}\n\
+                 definition club {{ relation member: user; {club} }}"
+            );
+            shown(&spicedb::parse(&text).expect("valid"), &Budget::for_warnings())
+        };
+        let expected = ["club#manage Some(0): member to user#boss"];
+        assert_eq!(found("chief", "permission manage = member->boss"), expected);
+        let with_league =
+            "relation league: league; permission view = member + league->view; permission manage = member->boss";
+        assert_eq!(found("chief", with_league), expected);
+        assert_eq!(found("chief & self", with_league), [""; 0]);
+        assert_eq!(found("subject.chief", with_league), [""; 0]);
+    }
+
+    #[test]
+    fn a_budget_that_runs_out_finds_less_and_nothing_else() {
+        let text = "definition user {}\ndefinition doc { relation owner: user; relation viewer: user; \
+                    permission edit = owner - owner; permission view = viewer + owner; permission read = view + owner }";
+        let schema = spicedb::parse(text).expect("valid");
+        let all = shown(&schema, &Budget::for_warnings());
+        assert_eq!(all, ["doc#edit None: nobody", "doc#read Some(1): without owner"]);
+        assert_eq!(shown(&schema, &Budget { steps: 0, ..Budget::default() }), [""; 0]);
+        for steps in (0..3000).step_by(7) {
+            assert!(all.starts_with(&shown(&schema, &Budget { steps, ..Budget::default() })), "{steps}");
+        }
+    }
+}

@@ -21,8 +21,8 @@
 //! 4. *The hypothesis.* By induction on n, an unfinished goal has no instance at an earlier stage than its own. That refutes a later
 //!    goal that has all its conditions, each descending that descends there, if no restart lies between them. This
 //!    is known of early neighbours only, so the clause has the early literals.
-//! 5. *Cores.* If no hypothesis was used, the clauses are true of every object, and the conditions in the solver's core are
-//!    refuted by themselves. A hypothesis is about its whole goal, so after one, only the whole goal is.
+//! 5. *Cores.* Once a goal is refuted, its own hypothesis is true at every stage. Unless an earlier goal's was used too, all clauses
+//!    are then true of every object, and the conditions in the solver's core are refuted by themselves.
 //! 6. *Lemmas.* A refutation is remembered only if it needs the hypothesis of no unfinished goal.
 //!
 //! A goal that is not refuted is *open*, which claims nothing. The method does not know that the subject is only one object,
@@ -201,21 +201,19 @@ impl<'a> Induction<'a> {
                 let Outcome::Refuted { core, hypothesis } = self.refute(neighbour, restart, meter)? else { continue };
                 used = used.into_iter().chain(hypothesis).min();
                 let is_early = hypothesis.is_some() && !Mutant::HypothesisAtEveryStage.is_on();
-                let needed = premises.iter().enumerate().filter(|(at, premise)| {
-                    (*at == 0 && !Mutant::NeighbourAlwaysExists.is_on())
-                        || core.binary_search(&premise.condition).is_ok()
-                });
-                frame
-                    .circuit
-                    .require(needed.map(|(_, it)| !it.early.filter(|_| is_early).unwrap_or(it.exact)).collect());
+                let in_core = premises[1..].iter().copied().filter(|it| core.binary_search(&it.condition).is_ok());
+                let needed = in_core.chain(Some(witness).filter(|_| !Mutant::NeighbourAlwaysExists.is_on()));
+                frame.circuit.require(needed.map(|it| !it.early.filter(|_| is_early).unwrap_or(it.exact)).collect());
                 continue 'choices;
             }
             return Ok(Outcome::Open);
         }
-        let is_whole = used.is_some() && !Mutant::CoreAfterHypothesis.is_on();
+        let hypothesis = used.filter(|at| *at < depth);
         let needed = goal.conditions.iter().zip(&frame.assumed);
-        let core = needed.filter(|(_, literal)| is_whole || frame.circuit.is_in_core(**literal)).map(|(it, _)| *it);
-        Ok(Outcome::Refuted { core: core.collect(), hypothesis: used.filter(|at| *at < depth) })
+        let core = needed
+            .filter(|(_, literal)| hypothesis.is_some() || frame.circuit.is_in_core(**literal))
+            .map(|(it, _)| *it);
+        Ok(Outcome::Refuted { core: core.collect(), hypothesis })
     }
 }
 

@@ -52,3 +52,47 @@ pub fn judge(schema: &Schema, invariants: &[Implication], assumptions: &[Implica
     }
     Judgement { verdicts, steps: meter.spent }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::schema::spicedb;
+
+    use super::*;
+
+    const SCHEMA: &str = "definition user {}
+        definition org { relation member: user }
+        definition document {
+            relation org: org; relation owner: user; relation viewer: user; relation banned: user
+            permission edit = owner; permission view = (viewer + owner) - banned
+        }";
+
+    fn judged(invariant: &str, assumptions: &[&str]) -> String {
+        let schema = spicedb::parse(SCHEMA).expect("valid");
+        let read = |texts: &[&str]| -> Vec<_> {
+            spicedb::implications(SCHEMA, &schema, texts).into_iter().map(|it| it.expect("valid")).collect()
+        };
+        match &judge(&schema, &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
+            [Verdict::Example(it)] => {
+                it.relationships.iter().map(|it| it.key.to_string()).collect::<Vec<_>>().join(" ")
+            }
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_banned_owner_edits_and_does_not_view() {
+        assert_eq!(judged("document: edit => view", &[]), "document:d#banned@user:ann document:d#owner@user:ann");
+        assert_eq!(judged("document: edit - banned => view", &[]), "[Proved]");
+        assert_eq!(judged("document: edit => view", &["document: owner & banned => nil"]), "[Proved]");
+    }
+
+    #[test]
+    fn an_example_obeys_the_assumptions() {
+        let inside = "document: owner => org->member";
+        assert_eq!(judged("document: view => org->member", &[inside]), "document:d#viewer@user:ann");
+        let found = judged("document: edit => nil", &[inside]);
+        assert_eq!(found, "document:d#org@org:o document:d#owner@user:ann org:o#member@user:ann");
+        let for_other_subjects = judged("document: org->member => nil", &["document: org => nil"]);
+        assert_eq!(for_other_subjects, "[NoExample { objects_per_type: 4 }]");
+    }
+}

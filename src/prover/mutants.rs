@@ -25,8 +25,6 @@ mutants! {
     HypothesisWithoutConditions,
     /// What a hypothesis says of neighbours at an earlier stage is learned for all neighbours.
     HypothesisAtEveryStage,
-    /// A goal that was refuted by its own hypothesis is cut down to the solver's core.
-    CoreAfterHypothesis,
     /// A goal that was refuted by the hypothesis of an unfinished goal is remembered as refuted.
     ConditionalLemma,
     /// All that a neighbour has counts as descended, also what an exclusion or an assumption asks for.

@@ -19,6 +19,8 @@ use crate::vocabulary::Side;
 use crate::world::{Object, Relationship, Target};
 
 const STEPS_PER_CHECK: usize = 50;
+/// The engine's own limit counts on the large stacks of a node's threads for evaluation.
+const MAX_DEPTH: u32 = 250;
 const PEOPLE: [&str; 4] = ["ann", "bob", "cai", "dee"];
 
 /// An example that the engine has not seen yet.
@@ -43,6 +45,7 @@ impl Candidate {
         if is_person(schemas, &subject.0.0) {
             names.of(&subject.0);
         }
+        relationships.sort_by(|one, other| one.relation.cmp(&other.relation));
         let mut order = vec![resource.clone()];
         let mut tuples = Vec::new();
         for next in 0.. {
@@ -180,7 +183,8 @@ impl<'a> Replay<'a> {
             return Some(false);
         }
         let plan = self.plans[side].get_or_init(|| Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side]));
-        match engine::check(plan, view, resource, name, subject, context, &engine::Budget::default()) {
+        let budget = engine::Budget { max_depth: MAX_DEPTH, ..engine::Budget::default() };
+        match engine::check(plan, view, resource, name, subject, context, &budget) {
             Ok(outcome) => match outcome.decision {
                 Decision::Allowed => Some(true),
                 Decision::Denied => Some(false),
