@@ -173,6 +173,13 @@ mod tests {
     }
 
     #[test]
+    fn constants_that_are_equal_as_numbers_may_differ_to_a_caveat() {
+        let text = "use attributes\ncaveat positive(x double) { 1.0 / x > 0.0 }
+            definition document { permission view = positive(PART) }";
+        assert_ne!(of_view(text, ["0.0", "-0.0"])[1], "Proved");
+    }
+
+    #[test]
     fn a_member_that_excludes_itself_is_the_same_only_if_it_is_untouched() {
         let text = "definition user {}
             definition document { relation parent: document; relation viewer: user; permission view = PART }";

@@ -275,20 +275,27 @@ impl Inspection<'_> {
         system.import(translation, translated, &mut self.meter)
     }
 
-    /// Reports the operand if the permission is the same without it.
+    /// Reports the operand if the permission is the same without it: when it is asked for, and where it excludes, since a call
+    /// that is unknown counts there.
     fn is_same(&mut self, rule: Rule<'_>, shortened: Shortened<'_>) -> Result<bool, Exhausted> {
         let (object_type, name, rewrite) = rule;
         let Shortened { operand, leaf, rest, is_wider } = shortened;
-        let mut terms = [(); 2].map(|()| self.prover.term(0, object_type, name));
-        if terms[0].paradox.is_some() {
-            return Ok(false);
-        }
-        terms[usize::from(is_wider)].formula = self.formula(rule, rewrite, false)?;
-        terms[usize::from(!is_wider)].formula = self.formula(rule, &rest, false)?;
-        let [premise, conclusion] = terms;
-        let question = Question { object_type: object_type.clone(), premise, conclusion };
-        if !self.prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter) || !self.survives(rule, rest)? {
-            return Ok(false);
+        for excludes in [false, true] {
+            let reading = Reading { excludes, ..Reading::asked(0, object_type, name) };
+            let Some(variable) = self.prover.translation.find(reading.clone()) else { continue };
+            let mut terms = [(); 2].map(|()| self.prover.term_of(reading.clone()));
+            if terms[0].paradox.is_some() {
+                return Ok(false);
+            }
+            terms[usize::from(is_wider)].formula = self.formula(rule, rewrite, excludes)?;
+            terms[usize::from(!is_wider)].formula = self.formula(rule, &rest, excludes)?;
+            let [premise, conclusion] = terms;
+            let question = Question { object_type: object_type.clone(), premise, conclusion };
+            let is_same = self.prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter)
+                && (!self.prover.system.is_recursive[variable.0] || self.is_same_throughout(&reading, &rest)?);
+            if !is_same {
+                return Ok(false);
+            }
         }
         self.report(rule, Some(leaf), FindingKind::OperandNeverMatters(operand.clone()))?;
         Ok(true)
@@ -296,21 +303,17 @@ impl Inspection<'_> {
 
     /// Where a permission refers to itself, `rest` was compared with the whole still in that place. The operand may be where
     /// the recursion ends, so only a comparison with the changed schema tells.
-    fn survives(&mut self, (object_type, name, _): Rule<'_>, rest: Rewrite) -> Result<bool, Exhausted> {
-        let variable = self.prover.translation.find(Reading::asked(0, object_type, name));
-        if variable.is_some_and(|it| !self.prover.system.is_recursive[it.0]) {
-            return Ok(true);
-        }
+    fn is_same_throughout(&mut self, at: &Reading, rest: &Rewrite) -> Result<bool, Exhausted> {
         let mut changed = self.schema.clone();
         if let Some(Member::Permission(permission)) =
-            changed.definitions.get_mut(object_type).and_then(|it| it.members.get_mut(name))
+            changed.definitions.get_mut(&at.object_type).and_then(|it| it.members.get_mut(&at.name))
         {
-            permission.rewrite = rest;
+            permission.rewrite = rest.clone();
         }
         let mut prover = Prover::of_change(self.schema, &changed, &mut self.meter)?;
         Ok([0, 1].into_iter().all(|side| {
-            let [premise, conclusion] = [side, 1 - side].map(|side| prover.term(side, object_type, name));
-            let question = Question { object_type: object_type.clone(), premise, conclusion };
+            let [premise, conclusion] = [side, 1 - side].map(|side| prover.term_of(Reading { side, ..at.clone() }));
+            let question = Question { object_type: at.object_type.clone(), premise, conclusion };
             prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter)
         }))
     }
@@ -373,6 +376,20 @@ mod tests {
     #[test]
     fn the_end_of_a_recursion_matters() {
         assert_eq!(in_folder("permission edit = owner + view; permission view = viewer + edit"), [""; 0]);
+    }
+
+    #[test]
+    fn an_operand_that_only_excludes_matters() {
+        let found = |view: &str| {
+            let text = format!(
+                "use attributes\ncaveat high(level int) {{ level > 1 }}\ndefinition user {{ attribute level: int }}\n\
+                 definition robot {{}}\ndefinition doc {{ relation viewer: robot; relation bot: robot; relation banned: robot; \
+                 permission blocked = banned + (bot & high(subject.level)); permission view = viewer {view} blocked }}"
+            );
+            shown(&spicedb::parse(&text).expect("valid"), &Budget::for_warnings())
+        };
+        assert_eq!(found("+"), ["doc#blocked Some(1): without bot & high(subject.level)"]);
+        assert_eq!(found("-"), [""; 0]);
     }
 
     #[test]

@@ -101,10 +101,14 @@ impl<'a> Prover<'a> {
 
     /// A member of one schema. Nobody has it if the schema lacks it.
     pub(crate) fn term(&self, side: Side, object_type: &TypeName, name: &RelationName) -> Term {
-        let variable = self.translation.find(Reading::asked(side, object_type, name));
+        self.term_of(Reading::asked(side, object_type, name))
+    }
+
+    pub(crate) fn term_of(&self, reading: Reading) -> Term {
+        let variable = self.translation.find(reading.clone());
         Term {
-            side,
-            name: name.clone(),
+            side: reading.side,
+            name: reading.name,
             formula: variable.map_or(Formula::FALSE, |it| self.system.value(it)),
             paradox: variable.and_then(|it| self.system.paradoxes[it.0]),
             is_edited: variable.is_none_or(|it| self.system.is_edited[it.0]),
@@ -278,7 +282,8 @@ impl<'p> Reasoner<'p> {
         meter: &mut Meter<'_>,
     ) -> Result<Option<Example>, Exhausted> {
         let Self { question, assumptions, assumed, replay, .. } = *self;
-        let search = Search { question, cone: &self.cone, assumptions, assumed, replay, size };
+        let has_paradox = self.paradox.is_some();
+        let search = Search { question, cone: &self.cone, assumptions, assumed, replay, size, has_paradox };
         let mut best = None;
         for tier in kinds.chunk_by(|a, b| a.tier == b.tier) {
             let result = tier.iter().try_for_each(|kind| search.improve(kind, &mut best, contexts, meter));

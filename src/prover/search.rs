@@ -12,6 +12,9 @@ use crate::system::Cone;
 use crate::verdict::Example;
 use crate::world::{Object, Relationship, StoredContexts, Target, World};
 
+/// How often the engine may reject a candidate before the search gives up.
+const MAX_REJECTIONS: usize = 40;
+
 /// What is searched for.
 pub(crate) struct Search<'a> {
     pub(crate) question: &'a Question,
@@ -23,6 +26,8 @@ pub(crate) struct Search<'a> {
     pub(crate) replay: &'a Replay<'a>,
     /// The number of objects of each type.
     pub(crate) size: usize,
+    /// Whether a member excludes itself. The circuit is then right only for data without cycles.
+    pub(crate) has_paradox: bool,
 }
 
 impl Search<'_> {
@@ -41,7 +46,8 @@ impl Search<'_> {
                 break;
             }
             let world = World::new(self.replay.schemas, self.size, contexts);
-            Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new() }.run(best, meter)?;
+            Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new(), rejections: 0 }
+                .run(best, meter)?;
         }
         Ok(())
     }
@@ -58,6 +64,7 @@ struct Attempt<'a> {
     others: Vec<Object>,
     /// Literal `n` is true if more than `n` rows are stored. Empty until it is needed.
     counter: Vec<Lit>,
+    rejections: usize,
 }
 
 /// A confirmed example, and which rows of the world it has.
@@ -138,7 +145,7 @@ impl Attempt<'_> {
         }
         // Among the smallest, one is easier to read if it has no cycle within a type, no caveat and no wildcard.
         let blemishes: [fn(&Relationship) -> bool; 3] = [
-            |it| matches!(&it.target, Target::Object(to, _) if to.0 == it.resource.0 && to.1 <= it.resource.1),
+            leads_back,
             |it| !it.qualifiers.is_empty(),
             |it| matches!(&it.target, Target::Spelled(_, id) if id == "*"),
         ];
@@ -196,11 +203,27 @@ impl Attempt<'_> {
                     self.others.push(other);
                     self.counter.clear();
                 }
-                Replayed::BreaksAssumption(_) | Replayed::Rejected => {
-                    let differs = self.world.choices().into_iter().map(|choice| !choice).collect();
-                    self.world.circuit.require(differs);
-                }
+                Replayed::BreaksAssumption(_) | Replayed::Rejected => self.reject()?,
             }
         }
     }
+
+    /// Forbids the last solution. If cycles are the likely cause, and it has happened often, forbids those too.
+    fn reject(&mut self) -> Result<(), Exhausted> {
+        let differs = self.world.choices().into_iter().map(|choice| !choice).collect();
+        self.world.circuit.require(differs);
+        self.rejections += 1;
+        if self.search.has_paradox && self.rejections == MAX_REJECTIONS / 4 {
+            for row in self.world.rows.iter().filter(|row| leads_back(&row.relationship)) {
+                self.world.circuit.require(vec![!row.is_stored]);
+            }
+        }
+        if self.rejections < MAX_REJECTIONS { Ok(()) } else { Err(Exhausted) }
+    }
+}
+
+/// Each cycle within one type has such a relationship.
+fn leads_back(relationship: &Relationship) -> bool {
+    let (object_type, from) = &relationship.resource;
+    matches!(&relationship.target, Target::Object((to_type, to), _) if to_type == object_type && to <= from)
 }

@@ -383,7 +383,7 @@ impl<'a> Translation<'a> {
                     return if unknown_counts { Formula::TRUE } else { Formula::FALSE };
                 };
                 if Mutant::CallsIgnoreArguments.is_on() {
-                    operands.iter_mut().for_each(|(_, operand)| *operand = Operand::Constant(false.into()));
+                    operands.iter_mut().for_each(|(_, operand)| *operand = Operand::Constant(false.to_string()));
                 }
                 let version = self.has_changed(name).then_some(at.side);
                 Atom::Holds { invocation: Invocation { caveat: name.clone(), operands }, version }
@@ -413,11 +413,11 @@ impl<'a> Translation<'a> {
         for (parameter, argument) in arguments {
             let operand = match argument {
                 Argument::Context(name) => Operand::Context(name.clone()),
-                Argument::Constant(json) => Operand::Constant(json.clone()),
+                Argument::Constant(json) => Operand::Constant(json.to_string()),
                 Argument::Attribute(read) => match self.attribute(at, read, subject_type) {
                     Some(attribute) => Operand::Attribute(attribute),
                     None if AttributeType::of_parameter(&parameters[parameter]) == Some(AttributeType::BOOL) => {
-                        Operand::Constant(false.into())
+                        Operand::Constant(false.to_string())
                     }
                     None => return None,
                 },

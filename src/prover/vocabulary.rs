@@ -6,7 +6,6 @@
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatName, RelationName, TypeName};
 use quorate_core::schema::{AttributeHolder, TypeRestriction};
-use serde_json::Value as Json;
 
 use crate::interner::Interner;
 use crate::subjects::Tier;
@@ -58,7 +57,8 @@ impl Attribute {
 pub(crate) enum Operand {
     Attribute(Attribute),
     Context(String),
-    Constant(Json),
+    /// As JSON text, since `0.0` and `-0.0` are equal as values, and a caveat can tell them apart.
+    Constant(String),
 }
 
 /// A caveat with an operand for each of its parameters, by name.

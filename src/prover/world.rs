@@ -368,7 +368,7 @@ impl<'a> World<'a> {
         let mut arguments = Vec::new();
         for (parameter, operand) in &invocation.operands {
             let term = match operand {
-                Operand::Constant(json) => Term::Known(json.clone()),
+                Operand::Constant(text) => Term::Known(text.parse().unwrap_or_default()),
                 Operand::Context(name) => Term::Unknown(self.unknowns.intern(Unknown::Context(name.clone())) as usize),
                 Operand::Attribute(attribute) if attribute.is_bool() => {
                     let is_true = self.attribute(attribute, holders).1[0];
