@@ -9,6 +9,8 @@ pub(crate) use batsat::Lit;
 
 /// The conflicts after which the solver is interrupted, to charge its work.
 const CONFLICTS_PER_SLICE: u32 = 300;
+/// The most variables of one solver, which bounds its memory.
+const MAX_VARIABLES: u32 = 250_000;
 const STEPS_PER_CONFLICT: u64 = 20;
 const STEPS_PER_CLAUSE: usize = 2;
 const STEPS_PER_SOLVER: usize = 50;
@@ -75,7 +77,8 @@ impl Circuit {
         if let Some(known) = self.gates.get(&inputs) {
             return *known;
         }
-        let output = Lit::new(self.solver.new_var_default(), true);
+        // The inputs decide a gate. A solver that guessed gates too would make many inputs true that nothing needs.
+        let output = Lit::new(self.solver.new_var(lbool::UNDEF, false), true);
         inputs.iter().for_each(|input| self.require(vec![!output, *input]));
         self.require(inputs.iter().map(|input| !*input).chain([output]).collect());
         self.gates.insert(inputs, output);
@@ -97,7 +100,8 @@ impl Circuit {
             let counted = self.count(half, width);
             [self.truth].into_iter().chain(counted).collect::<Vec<_>>()
         });
-        let outputs: Vec<Lit> = (0..inputs.len().min(width)).map(|_| self.input()).collect();
+        let outputs: Vec<Lit> =
+            (0..inputs.len().min(width)).map(|_| Lit::new(self.solver.new_var_default(), true)).collect();
         for (i, at_least_i) in left.iter().enumerate() {
             for (j, at_least_j) in right.iter().enumerate() {
                 if let Some(output) = (i + j).checked_sub(1).and_then(|more_than| outputs.get(more_than)) {
@@ -110,7 +114,8 @@ impl Circuit {
 
     /// Charges the clauses that were added since the last time.
     pub(crate) fn charge(&mut self, meter: &mut Meter<'_>) -> Result<(), Exhausted> {
-        meter.spend(std::mem::take(&mut self.debt))
+        meter.spend(std::mem::take(&mut self.debt))?;
+        if self.solver.num_vars() > MAX_VARIABLES { Err(Exhausted) } else { Ok(()) }
     }
 
     /// Whether all clauses and `assumed` can be true together.
