@@ -43,7 +43,8 @@ pub enum FindingKind {
     },
 }
 
-/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches: first those that let strangers in.
+/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches: first those that let
+/// strangers in.
 #[must_use]
 pub fn findings(schema: &Schema, budget: &Budget) -> Vec<Finding> {
     let mut meter = Meter::new(budget);

@@ -1,14 +1,14 @@
 //! Proves that no object, in any data, meets some conditions.
 //!
-//! A *goal* says which formulas hold of an object and which do not. The solver chooses values for the object's own facts, and for
-//! what its neighbours have. Each neighbour that the choice demands is a goal too. If one of them is refuted, the solver learns
-//! so and chooses again. When no choice is left, the goal is refuted.
+//! A *goal* says which formulas hold of an object and which do not. The solver chooses values for the object's own facts,
+//! and for what its neighbours have. Each neighbour that the choice demands is a goal too. If one of them is refuted, the
+//! solver learns so and chooses again. When no choice is left, the goal is refuted.
 //!
 //! # Why a refuted goal has no instance
 //! No member here excludes itself, so the solution of the equations is the limit of *stages*: at stage 0 each variable is
-//! empty; at stage n + 1 it is its right side at stage n, where everything below a negation has its final value. Some conditions of a
-//! goal *descend*. An *instance at stage n* is an object that meets all conditions, and those that descend already at stage
-//! n. Data is finite, so each instance is one at some stage.
+//! empty; at stage n + 1 it is its right side at stage n, where everything below a negation has its final value. Some
+//! conditions of a goal *descend*. An *instance at stage n* is an object that meets all conditions, and those that descend
+//! already at stage n. Data is finite, so each instance is one at some stage.
 //!
 //! Take an instance at stage n, and give each literal of the [`Frame`] its true value: the exact ones as in the solution, the
 //! early ones as at stage n. Every clause is then true, so the solver cannot run out of choices:
@@ -16,13 +16,13 @@
 //! 2. *A neighbour.* If `Any` holds or `Every` does not, a neighbour with that label exists. It meets what each true `Every`
 //!    and each false `Any` of the same label say, and shares the facts that are about no object. If that is refuted without
 //!    a hypothesis, these exact literals are not all true.
-//! 3. *Descent.* What the neighbour has because of an early literal, it has at stage n − 1. Only that descends. If nothing does,
-//!    the neighbour's goal *restarts*: it is refuted for all stages, without the hypotheses before it.
-//! 4. *The hypothesis.* By induction on n, an unfinished goal has no instance at an earlier stage than its own. That refutes a later
-//!    goal that has all its conditions, each descending that descends there, if no restart lies between them. This
-//!    is known of early neighbours only, so the clause has the early literals.
-//! 5. *Cores.* Once a goal is refuted, its own hypothesis is true at every stage. Unless an earlier goal's was used too, all clauses
-//!    are then true of every object, and the conditions in the solver's core are refuted by themselves.
+//! 3. *Descent.* What the neighbour has because of an early literal, it has at stage n − 1. Only that descends. If nothing
+//!    does, the neighbour's goal *restarts*: it is refuted for all stages, without the hypotheses before it.
+//! 4. *The hypothesis.* By induction on n, an unfinished goal has no instance at an earlier stage than its own. That
+//!    refutes a later goal that has all its conditions, each descending that descends there, if no restart lies between
+//!    them. This is known of early neighbours only, so the clause has the early literals.
+//! 5. *Cores.* Once a goal is refuted, its own hypothesis is true at every stage. Unless an earlier goal's was used too,
+//!    all clauses are then true of every object, and the conditions in the solver's core are refuted by themselves.
 //! 6. *Lemmas.* A refutation is remembered only if it needs the hypothesis of no unfinished goal.
 //!
 //! A goal that is not refuted is *open*, which claims nothing. The method does not know that the subject is only one object,

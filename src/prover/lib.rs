@@ -1,7 +1,7 @@
 //! Proofs about schemas, for all relationships: what a change allows, whether invariants hold, which parts do nothing.
 //!
-//! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal logic, and
-//! a check asks for its least solution. Every question here is whether one formula implies another.
+//! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal
+//! logic, and a check asks for its least solution. Every question here is whether one formula implies another.
 //!
 //! | step | in |
 //! |---|---|
@@ -11,8 +11,8 @@
 //! | failing that, small worlds are searched for an example | `search.rs`, `world.rs`, `values.rs` |
 //! | the engine confirms it | `replay.rs` |
 //!
-//! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and `mutants.rs` lets
-//! tests break each. Knows no stored data and words no answer; no check runs any of it.
+//! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
+//! `mutants.rs` lets tests break each. Knows no stored data and words no answer; no check runs any of it.
 
 mod budget;
 mod circuit;
