@@ -23,7 +23,7 @@ OPENFGA ?=
 # The program of an earlier release, for `make test-released`.
 RELEASED ?=
 
-# How many seeds `make sim` runs, and from which on.
+# How many seeds `make sim` and `make proofs` run, and from which on.
 SEEDS ?= 5000
 FIRST ?= 1
 
@@ -66,7 +66,8 @@ API_TESTS = api_errors:: api_keys:: authzen:: conformance:: delete_by_filter:: f
 	read_after_write:: serve_testing:: validate:: zookies::
 
 # The tests that need SpiceDB's case files.
-CONFORMANCE_TESTS = the_conformance_schemas_are_read cases_of_other_projects_hold files_of_another_project_hold
+CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
+	cases_of_other_projects_hold files_of_another_project_hold
 
 # Cargo keeps to itself what the compiler script `build/rocksdb/c++` warns of; this warning costs a quarter of an hour, so it is shown.
 SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs -r \
@@ -77,7 +78,7 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 .PHONY: test-migrate test-released test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
 .PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
-.PHONY: test-model model model-mutants edges scim tokens trail growth size bench-etcd bench packages-bench
+.PHONY: proofs proofs-mutants test-model model model-mutants edges scim tokens trail growth size bench-etcd bench packages-bench
 
 ## run: build quickly, start three nodes on this machine, and show commands to try
 run: packages
@@ -227,6 +228,14 @@ sim: packages-test
 sim-mutants: packages-test
 	cargo test --locked --features mutants --test sim
 	cargo test --locked --features mutants --test integration _is_caught
+
+## proofs: hold the prover against a search of small worlds, on SEEDS random schemas beginning with FIRST
+proofs: packages-test
+	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) cargo test --locked -p quorate-prover no_world -- --nocapture
+
+## proofs-mutants: the same with each rule of the prover broken in turn; the random schemas alone must catch nearly all
+proofs-mutants: packages-test
+	cargo test --locked -p quorate-prover tests::mutants -- --include-ignored --nocapture
 
 ## model: an hour of random sequences of all that gives and takes access, compared with a model; MODEL="--help" says more
 model: packages-test
