@@ -1,5 +1,7 @@
 //! The cases of `cases.txt`: each has the verdicts that are written there, and the search agrees.
 
+use std::sync::Arc;
+
 use quorate_core::model::Language;
 use quorate_core::schema::{self, Implication, Schema, openfga, spicedb};
 use rand::SeedableRng as _;
@@ -7,8 +9,8 @@ use rand::rngs::StdRng;
 
 use super::search::Case;
 use super::text::language;
-use super::trial::{Tally, Trial};
-use crate::{Budget, Reason, Verdict};
+use super::trial::{Tally, Trial, false_warnings};
+use crate::{Budget, Reason, Verdict, compare};
 
 pub(super) struct HandMade {
     pub(super) title: &'static str,
@@ -69,7 +71,9 @@ fn each_case_has_its_verdicts() {
     let mut complaints = Vec::new();
     for HandMade { title, trial, expected } in hand_made() {
         let (verdicts, _) = trial.case.verdicts(&Budget::default());
-        for fault in trial.faults(&verdicts, &mut Tally::default()) {
+        let tally = &mut Tally::default();
+        let warned = false_warnings(&trial.case.schemas[0], &mut StdRng::seed_from_u64(1), 8, tally);
+        for fault in trial.faults(&verdicts, tally).into_iter().chain(warned) {
             complaints.push(format!("{title}: {:?}: {}", fault.kind, fault.text));
         }
         for (place, word) in expected {
@@ -88,4 +92,14 @@ fn each_case_has_its_verdicts() {
         }
     }
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n\n"));
+}
+
+/// The search tries no fractions, so this is no case of the file.
+#[test]
+fn zero_and_minus_zero_are_different_constants() {
+    let text = "caveat up(x double) { 1.0 / x > 0.0 }
+        definition doc { attribute open: bool; permission view = up(<<-0.0 ~ 0.0>>) }";
+    let [old, new] = [0, 1].map(|side| Arc::new(read(text, side)));
+    let comparison = compare(&old, &new, &Budget::default());
+    assert!(!comparison.members[0].gains.is_proved(), "{comparison:?}");
 }

@@ -38,7 +38,7 @@ fn each_mutant_gives_a_false_proof() {
 }
 
 #[test]
-#[ignore = "takes minutes: `make proofs` runs it"]
+#[ignore = "takes minutes: `make proofs-mutants` runs it"]
 fn random_schemas_alone_catch_nearly_all_mutants() {
     let trials = (1..=1500).flat_map(|seed| {
         let mut rng = StdRng::seed_from_u64(seed);

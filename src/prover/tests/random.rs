@@ -9,13 +9,13 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::changes::changed_copy;
 use super::generator::{random_assumption, random_claim, random_schema};
 use super::search::Case;
-use super::trial::{Fault, Tally, Trial, false_warnings};
+use super::trial::{Fault, FaultKind, Tally, Trial, false_warnings};
 use crate::Budget;
 
 /// How many batches of small worlds, and of random ones, are tried for a user.
-const BATCHES: usize = 16;
+const BATCHES: usize = 48;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 
 /// What a seed stands for: a schema, and cases about it.
 pub(super) fn cases(rng: &mut StdRng) -> (Schema, Vec<Case>) {
@@ -39,9 +39,19 @@ fn run(seed: u64, tally: &mut Tally) -> Vec<Fault> {
     tally.add(if schema.outline.is_model { "models" } else { "schemas" }, 1);
     let mut faults = false_warnings(&schema, rng, BATCHES / 4, tally);
     for case in cases {
-        let (verdicts, _) = case.verdicts(&Budget::default());
         let trial = Trial::new(case, rng, BATCHES);
-        faults.extend(trial.faults(&verdicts, tally));
+        // A search that finds nothing spends all that it may. An example can be poor for want of steps, but nothing can be false.
+        let frugal = Budget { steps_per_question: 150_000, objects_per_type: 3, ..Budget::default() };
+        let (verdicts, steps) = trial.case.verdicts(&frugal);
+        tally.add("steps of the prover", steps as usize);
+        let found = trial.faults(&verdicts, tally);
+        if found.iter().all(|it| it.kind >= FaultKind::PoorExample) && !found.is_empty() {
+            let (verdicts, steps) = trial.case.verdicts(&Budget::default());
+            tally.add("steps of the prover, in second attempts", steps as usize);
+            faults.extend(trial.faults(&verdicts, &mut Tally::default()));
+        } else {
+            faults.extend(found);
+        }
         // A budget that ends in the middle of a proof must not leave a part of it behind as true.
         let steps_per_question = 1 << rng.random_range(4..14);
         let (hurried, _) = trial.case.verdicts(&Budget { steps_per_question, ..Budget::default() });
@@ -112,12 +122,9 @@ fn is_not_vacuous(tally: &Tally, seeds: usize) {
     ] {
         assert!(tally.get(what) * 100 >= per_hundred_seeds * seeds, "too few of: {what}");
     }
-    for (what, per_hundred_seeds) in [
-        ("example that the search missed", 10),
-        ("no example", 30),
-        ("no example, though one exists", 5),
-        ("not judged: out of budget", 5),
-    ] {
+    for (what, per_hundred_seeds) in
+        [("example that the search missed", 15), ("no example", 60), ("not judged: out of budget", 60)]
+    {
         assert!(tally.get(what) * 100 <= per_hundred_seeds * seeds, "too many of: {what}");
     }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_core::caveat::ValueType;
 use quorate_core::engine::reference_evaluator::Truth;
 use quorate_core::model::{ObjectRef, SubjectRef, TypeName};
-use quorate_core::schema::{AllowedSubject, Implication, Member, Rewrite, Schema};
+use quorate_core::schema::{AllowedSubject, ExclusionCycle, Implication, Member, Rewrite, Schema};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
@@ -115,8 +116,12 @@ impl Case {
                     worlds += Lanes::BITS as usize;
                     let bounds = circuit.evaluate(&batch);
                     let Bounds { certain, possible } = &bounds;
-                    if turn == 0 && !is_exhaustive && rng.random_ratio(1, 8) {
-                        self.compare_with_reference(subject, &probes, &bounds, &circuit.space.world(&batch, 0));
+                    if turn == 0 && !is_exhaustive && rng.random_ratio(1, 3) {
+                        let world = circuit.space.world(&batch, 0);
+                        self.compare_with_engine(subject, &probes, &bounds, &world);
+                        if world.relationships.len() <= 12 && rng.random_ratio(1, 6) {
+                            self.compare_with_reference(subject, &probes, &bounds, &world);
+                        }
                     }
                     let broken =
                         assumed.iter().fold(0, |lanes, (has, lacks)| lanes | (possible[*has] & !certain[*lacks]));
@@ -124,7 +129,8 @@ impl Case {
                     for Probe { question, resource, has, lacks } in &probes {
                         let known = &mut found[*question][class as usize];
                         let no_smaller = known.as_ref().map_or(0, |it| at_least[it.world.relationships.len().min(11)]);
-                        let hits = certain[*has] & !possible[*lacks] & !broken & !no_smaller;
+                        let denies = if self.denies_paradox(&self.questions[*question]) { certain } else { possible };
+                        let hits = certain[*has] & !denies[*lacks] & !broken & !no_smaller;
                         let mut by_size = at_least[1..].iter().map(|larger| hits & !larger).chain([hits]);
                         if let Some(lanes) = by_size.find(|lanes| *lanes != 0) {
                             let world = circuit.space.world(&batch, lanes.trailing_zeros());
@@ -159,18 +165,21 @@ impl Case {
         assumed
     }
 
-    /// Keeps the circuit honest: in the first world of a batch, it must answer as the reference evaluator and the engine do.
+    /// What the probes ask of one schema, with the wires that answer.
+    fn asked_of(&self, side: usize, probes: &[Probe]) -> Vec<((ObjectRef, &Rewrite), Wire)> {
+        let expressions = probes.iter().flat_map(|probe| {
+            let Question { has, lacks, .. } = &self.questions[probe.question];
+            let both = [(has, probe.has), (lacks, probe.lacks)].into_iter().filter(|(it, _)| it.0 == side);
+            both.map(|((_, rewrite), wire)| ((probe.resource.clone(), rewrite), wire))
+        });
+        expressions.collect()
+    }
+
+    /// Keeps the circuit honest: in the first world of a batch, it must answer as the reference evaluator does.
     fn compare_with_reference(&self, subject: &SubjectRef, probes: &[Probe], bounds: &Bounds, world: &World) {
         for (side, schema) in self.schemas.iter().enumerate() {
-            let expressions = probes.iter().flat_map(|probe| {
-                let Question { has, lacks, .. } = &self.questions[probe.question];
-                let both = [(has, probe.has), (lacks, probe.lacks)].into_iter().filter(|(it, _)| it.0 == side);
-                both.map(|((_, rewrite), wire)| ((probe.resource.clone(), rewrite), wire))
-            });
-            let (asked, wires): (Vec<_>, Vec<_>) = expressions.unzip();
-            for ((truth, wire), asked) in
-                truths(schema, world, subject, &asked).into_iter().zip(wires.iter().copied()).zip(&asked)
-            {
+            let (asked, wires): (Vec<_>, Vec<_>) = self.asked_of(side, probes).into_iter().unzip();
+            for ((truth, wire), asked) in truths(schema, world, subject, &asked).into_iter().zip(wires).zip(&asked) {
                 let own = match (bounds.certain[wire] & 1, bounds.possible[wire] & 1) {
                     (1, _) => Truth::True,
                     (_, 0) => Truth::False,
@@ -178,17 +187,29 @@ impl Case {
                 };
                 assert_eq!(own, truth, "the circuit is wrong about {asked:?} for {subject} in {world}\n{self}");
             }
-            if self.self_excluding().is_empty() {
-                let named = asked.iter().zip(&wires).filter_map(|((object, rewrite), wire)| {
-                    let Rewrite::Computed(name) = rewrite else { return None };
-                    Some(((object, name), bounds.certain[*wire] & 1 == 1))
-                });
-                let (named, own): (Vec<_>, Vec<_>) = named.unzip();
-                let other = &self.schemas[self.schemas.len() - 1 - side];
-                let decided = decisions(schema, other, world, subject, &named);
-                assert_eq!(own, decided, "the engine differs on {named:?} for {subject} in {world}\n{self}");
-            }
         }
+    }
+
+    /// And as the engine does, which is the one that knows what a schema makes of relationships that it does not accept.
+    fn compare_with_engine(&self, subject: &SubjectRef, probes: &[Probe], bounds: &Bounds, world: &World) {
+        if !self.self_excluding().is_empty() {
+            return;
+        }
+        for (side, (schema, other)) in self.schemas.iter().zip(self.schemas.iter().rev()).enumerate() {
+            let asked = self.asked_of(side, probes);
+            let named = asked.iter().filter_map(|((object, rewrite), wire)| {
+                let Rewrite::Computed(name) = rewrite else { return None };
+                Some(((object, name), bounds.certain[*wire] & 1 == 1))
+            });
+            let (named, own): (Vec<_>, Vec<_>) = named.unzip();
+            let decided = decisions(schema, other, world, subject, &named);
+            assert_eq!(own, decided, "the engine differs on {named:?} for {subject} in {world}\n{self}");
+        }
+    }
+
+    /// Whether a subject lacks the second expression where it would follow from its own opposite. Otherwise that is an error.
+    fn denies_paradox(&self, question: &Question) -> bool {
+        self.schemas[question.lacks.0].paradox == ExclusionCycle::Denied
     }
 
     /// The members that exclude themselves in one of the schemas, over the relationships that any accepts.
@@ -200,26 +221,41 @@ impl Case {
             .collect()
     }
 
-    /// Whether the reference evaluator confirms a refutation, and finds the assumptions true of all that it names.
+    /// Whether the reference evaluator confirms a refutation, and finds the assumptions true for its subject.
     pub(super) fn confirms(&self, question: &Question, refutation: &Refutation) -> bool {
         let Refutation { resource, subject, world } = refutation;
-        let is = |(side, rewrite): &(usize, Rewrite), truth| {
-            truths(&self.schemas[*side], world, subject, &[(resource.clone(), rewrite)]) == [truth]
+        let truth = |(side, rewrite): &(usize, Rewrite)| {
+            truths(&self.schemas[*side], world, subject, &[(resource.clone(), rewrite)]).remove(0)
         };
-        let named = world.relationships.iter().flat_map(|it| [&it.key.resource, &it.key.subject.object]);
-        let mut named: Vec<_> =
-            named.chain([resource, &subject.object]).filter(|it| !it.object_id.is_wildcard()).collect();
-        named.sort();
-        named.dedup();
-        let holds = |it: &Implication| {
-            let objects = named.iter().filter(|object| object.object_type == it.object_type);
-            let asked: Vec<_> =
-                objects.flat_map(|at| [((*at).clone(), &it.premise), ((*at).clone(), &it.conclusion)]).collect();
-            truths(&self.schemas[0], world, subject, &asked)
-                .chunks(2)
-                .all(|pair| pair[0] == Truth::False || pair[1] == Truth::True)
-        };
-        is(&question.has, Truth::True) && is(&question.lacks, Truth::False) && self.assumptions.iter().all(holds)
+        let is_denied = |truth| truth == Truth::False || (truth == Truth::Undefined && self.denies_paradox(question));
+        truth(&question.has) == Truth::True && is_denied(truth(&question.lacks)) && self.is_assumed(refutation, subject)
+    }
+
+    /// Whether a refutation will do as an example: then the assumptions also hold for each object that it names as a subject.
+    pub(super) fn is_example(&self, question: &Question, refutation: &Refutation) -> bool {
+        let mut others = refutation.objects().into_iter().cloned().map(SubjectRef::direct);
+        self.confirms(question, refutation) && others.all(|other| self.is_assumed(refutation, &other))
+    }
+
+    fn is_assumed(&self, refutation: &Refutation, subject: &SubjectRef) -> bool {
+        let mut asked = Vec::new();
+        for Implication { object_type, premise, conclusion } in &self.assumptions {
+            for object in refutation.objects().into_iter().filter(|it| it.object_type == *object_type) {
+                asked.extend([(object.clone(), premise), (object.clone(), conclusion)]);
+            }
+        }
+        let is_kept = |pair: &[Truth]| pair[0] == Truth::False || pair[1] == Truth::True;
+        asked.is_empty() || truths(&self.schemas[0], &refutation.world, subject, &asked).chunks(2).all(is_kept)
+    }
+}
+
+impl Refutation {
+    /// The objects that it names, without wildcards and values.
+    fn objects(&self) -> BTreeSet<&ObjectRef> {
+        let named = self.world.relationships.iter().flat_map(|it| [&it.key.resource, &it.key.subject.object]);
+        let named =
+            named.filter(|it| !it.object_id.is_wildcard() && ValueType::of_name(it.object_type.as_str()).is_none());
+        named.chain([&self.resource, &self.subject.object]).collect()
     }
 }
 

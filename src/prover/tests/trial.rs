@@ -32,10 +32,10 @@ impl Tally {
 pub(super) enum FaultKind {
     FalseProof,
     FalseExample,
+    UnfairReason,
     /// A smaller example exists, or one with a plainer subject.
     PoorExample,
     MissedExample,
-    UnfairReason,
 }
 
 #[derive(Debug)]
@@ -108,16 +108,8 @@ impl Case {
                 let keys: BTreeSet<_> = stored.iter().map(|it| &it.key).collect();
                 let is_accepted =
                     stored.iter().all(|it| self.schemas.iter().any(|schema| schema.check_tuple(it).is_ok()));
-                if keys.len() != stored.len() || !is_accepted || !self.confirms(question, &shown) {
-                    return Some((FaultKind::FalseExample, shown.to_string()));
-                }
-                let is_needless = |place: &usize| {
-                    let mut smaller = shown.clone();
-                    smaller.world.relationships.remove(*place);
-                    self.confirms(question, &smaller)
-                };
-                let needless = (0..stored.len()).find(is_needless)?;
-                Some((FaultKind::PoorExample, format!("{shown} holds without {}", stored[needless].key)))
+                let is_true = keys.len() == stored.len() && is_accepted && self.is_example(question, &shown);
+                (!is_true).then(|| (FaultKind::FalseExample, shown.to_string()))
             }
             Verdict::NotJudged(reason @ Reason::ExcludesItself { object_type, name }) => {
                 let member = (object_type.clone(), name.clone());
@@ -173,22 +165,50 @@ impl Trial {
         faults
     }
 
-    /// Whether the search has done better than the prover.
-    fn shortfall(&self, question: usize, verdict: &Verdict) -> Option<(FaultKind, String)> {
-        let found = self.refutations[question].iter().flatten().next()?;
-        let shortfall = match verdict {
-            Verdict::Proved | Verdict::NotJudged(_) => None,
-            Verdict::NoExample { .. } => Some((FaultKind::MissedExample, found.to_string())),
+    /// Whether a better example exists than the prover has given.
+    fn shortfall(&self, place: usize, verdict: &Verdict) -> Option<(FaultKind, String)> {
+        let case = &self.case;
+        let question = &case.questions[place];
+        let found = self.refutations[place].iter().flatten().next();
+        let rank = |it: &Refutation| (case.class(&it.subject), it.world.relationships.len());
+        let (kind, better) = match verdict {
+            Verdict::Proved | Verdict::NotJudged(_) => return None,
+            Verdict::NoExample { .. } => (FaultKind::MissedExample, vec![found?.clone()]),
             Verdict::Example(example) => {
                 let shown = refutation_of(example);
-                let rank = |it: &Refutation| (self.case.class(&it.subject), it.world.relationships.len());
-                (rank(found) < rank(&shown)).then(|| (FaultKind::PoorExample, format!("{shown}\nrather than {found}")))
+                let without = |place| {
+                    let mut smaller = shown.clone();
+                    smaller.world.relationships.remove(place);
+                    smaller
+                };
+                match found.filter(|it| rank(it) <= rank(&shown)) {
+                    Some(found) if rank(found) == rank(&shown) => return None,
+                    found => {
+                        let parts = (0..example.relationships.len()).map(without);
+                        (FaultKind::PoorExample, found.cloned().into_iter().chain(parts).collect())
+                    }
+                }
             }
         };
-        // The prover tries few values, and none on which two versions of a caveat disagree.
-        let first = &self.case.schemas[0];
-        let has_values = self.case.schemas.iter().any(|it| it.outline.uses_attributes || it.caveats != first.caveats);
-        shortfall.filter(|_| !has_values && self.case.self_excluding().is_empty())
+        // No example rests on the difference between two versions of a caveat, or on what the engine makes of a paradox.
+        let is_changed = |name| {
+            case.schemas
+                .iter()
+                .filter_map(|it| it.caveats.get(name))
+                .collect::<Vec<_>>()
+                .windows(2)
+                .any(|it| it[0] != it[1])
+        };
+        if case.schemas[0].caveats.keys().any(is_changed) || !case.self_excluding().is_empty() {
+            return None;
+        }
+        let better = better.iter().find(|it| case.is_example(question, it))?;
+        let shown = if let Verdict::Example(example) = verdict {
+            refutation_of(example).to_string()
+        } else {
+            "nothing".to_owned()
+        };
+        Some((kind, format!("{shown}\nrather than {better}")))
     }
 
     fn label(&self, question: usize, verdicts: &[Verdict]) -> &'static str {
@@ -202,7 +222,7 @@ impl Trial {
             Verdict::Example(example) if example.subject.relation.is_some() => "example for a userset",
             Verdict::Example(example) if example.relationships.len() > 3 => "example of four relationships or more",
             Verdict::Example(_) => "example",
-            Verdict::NoExample { .. } if is_refuted => "no example, though one exists",
+
             Verdict::NoExample { .. } => "no example",
             Verdict::NotJudged(Reason::ExcludesItself { .. }) => "not judged: excludes itself",
             Verdict::NotJudged(Reason::ChangedCaveat(_)) => "not judged: changed caveat",
