@@ -225,14 +225,19 @@ class Playground {
 
   loadExample = (found) => {
     this.replace(withExample(this.draft, found), "The example is among the relationships now.", true);
-    this.question.focus();
+    this.goToCheck();
   };
 
   explain = (check) => {
     this.question.value = this.draft.check = check;
-    this.question.focus();
+    this.goToCheck();
     this.changed(0);
   };
+
+  goToCheck() {
+    this.check.element.scrollIntoView({ block: "nearest" });
+    this.question.focus();
+  }
 
   add(files) {
     this.replace(withFiles(this.draft, files), `Added ${files.map(({ name }) => name).join(", ")}.`);
