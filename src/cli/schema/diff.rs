@@ -86,7 +86,8 @@ pub(super) fn conclude(requirement: &RequirementArgs, compared: Result<Compariso
 /// Whether two arguments name files, and not versions.
 fn are_files(from: &Path, to: &Path) -> Result<bool, Failure> {
     let is_input = |path: &Path| path == Path::new("-");
-    let is_file = |path: &Path| is_input(path) || (path.exists() && !path.is_dir());
+    // No version has a period, so a mistyped file is reported as that, and no cluster is asked.
+    let is_file = |path: &Path| is_input(path) || path.extension().is_some() || (path.exists() && !path.is_dir());
     let is_version = |path: &Path| !is_file(path) && path.to_string_lossy().parse::<SchemaVersionId>().is_ok();
     if is_input(from) && is_input(to) {
         return Err(Failure::usage("only one of the two schemas can come from standard input"));
