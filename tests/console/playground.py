@@ -1,16 +1,20 @@
 """Steps for the playground: validation while typing, the live schema, files, links, and both sizes."""
 
+import base64
+import json
 import os
 import random
 import subprocess
+import zlib
+from pathlib import Path
 from urllib.parse import parse_qs
 
 from browser import Browser, wait
 from pages import BINARY, ENTER, HOME, KEY, MARKUP, TAB, go, picture, quorate, texts
 
 FOLDER = f"{HOME}/playground"
-PARTS = ("schema", "relationships", "assertions")
-END, BACKSPACE = "\ue010", "\ue003"
+PARTS = ("schema", "relationships", "assertions", "invariants")
+END, BACKSPACE, UP, DOWN = "\ue010", "\ue003", "\ue013", "\ue015"
 MODEL = "model\n  schema 1.1\ntype user\ntype shop\n  relations\n    define owner: [user]\n"
 
 
@@ -25,13 +29,22 @@ def enter(browser: Browser, part: str, text: str) -> None:
     browser.command("Input.insertText", {"text": text})
 
 
+def activate(browser: Browser, selector: str) -> None:
+    """Clicks an element, also if the verdict lies over it or an answer is about to replace it."""
+    wait(selector, lambda: browser.run("const it = document.querySelector(arguments[0]); it?.click(); return Boolean(it)", selector))
+
+
 def validated(browser: Browser, expected: str) -> None:
     """Waits for this verdict about the newest text."""
 
     def is_shown() -> bool:
         # On a busy machine, the node's second may pass.
         browser.run("document.querySelector('.verdict[aria-busy=false] #play-again')?.click()")
-        return texts(browser, ".verdict[aria-busy=false] span") == [expected]
+        shown = texts(browser, ".verdict[aria-busy=false] span")
+        # Proofs, and the warnings that need them, give up before that.
+        if shown and shown != [expected] and ("not judged" in shown[0] or "warning" in expected):
+            browser.run("document.getElementById('play-check').dispatchEvent(new Event('input'))")
+        return shown == [expected]
 
     try:
         wait(repr(expected), is_shown)
@@ -61,6 +74,7 @@ def saved(browser: Browser, button: str, name: str) -> str:
     """Saves a file, and returns its path."""
     path = f"{FOLDER}/saved/{name}"
     os.makedirs(f"{FOLDER}/saved", exist_ok=True)
+    Path(path).unlink(missing_ok=True)
     browser.command("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": f"{FOLDER}/saved"})
     browser.run("document.getElementById(arguments[0]).click()", f"play-{button}")
     wait(path, lambda: os.path.exists(path) and os.path.getsize(path) > 0)
@@ -78,7 +92,7 @@ def mistakes_are_marked_in_their_lines(browser: Browser) -> None:
     enter(browser, "schema", "\n" + schema.replace("->viewer", "->veiwer"))
     validated(browser, "1 problem, 1 warning")
     assert texts(browser, ".copy > .warn:nth-child(11) mark") == ["parent->veiwer"]
-    assert texts(browser, "#play-assertions-findings li") == ["line 4: document:plan#view@user:emil: expected allowed, found denied"]
+    assert texts(browser, "#play-assertions-findings > li > button") == ["line 4: document:plan#view@user:emil: expected allowed, found denied"]
     picture(browser, "playground-1280-light")
 
     enter(browser, "schema", schema.replace("owner: user", "owner: user | user with expiration"))
@@ -180,6 +194,71 @@ def a_link_holds_the_text_and_a_reload_keeps_it(browser: Browser) -> None:
     assert value(browser, "schema") == long
 
 
+def a_link_of_an_earlier_version_opens(browser: Browser) -> None:
+    begin(browser)
+    draft = {"openfga": False, "name": "", "schema": "definition old {}", "schemaFile": "", "relationships": "", "assertions": ""}
+    packed = base64.urlsafe_b64encode(zlib.compress(json.dumps({**draft, "files": []}).encode())).decode().rstrip("=")
+    enter(browser, "schema", "definition typed {}")
+    go(browser, f"playground?text={packed}")
+    validated(browser, "Valid, without assertions")
+    assert value(browser, "schema") == "definition old {}"
+    activate(browser, "#play-undo")
+    assert value(browser, "schema") == "definition typed {}", "a link replaces no typed text for good"
+
+
+def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
+    begin(browser)
+    example = value(browser, "schema")
+    enter(browser, "schema", "definition an_hour_of_work {}")
+    browser.run("document.getElementById('play-language').focus()")
+    browser.press(DOWN)
+    browser.sees("This is the example", ".said")
+    browser.press(UP)
+    browser.sees("your last texts", ".said")
+    assert value(browser, "schema") == "definition an_hour_of_work {}"
+
+    browser.press(DOWN)
+    browser.sees("This is the example", ".said")
+    enter(browser, "schema", MODEL)
+    activate(browser, "#play-example")
+    browser.run("document.getElementById('play-language').focus()")
+    browser.press(UP)
+    browser.sees("your last texts", ".said")
+    activate(browser, "#play-example")
+    validated(browser, "All 3 assertions hold")
+    wait("a link", lambda: "text=" in browser.run("return location.hash"))
+    # The reload does not wait for the pause in typing, so the address is older than the text.
+    enter(browser, "check", "document:plan#view@user:eva")
+    browser.reload()
+    assert [value(browser, "schema"), value(browser, "check")] == [example, "document:plan#view@user:eva"]
+    browser.run("document.getElementById('play-earlier').focus()")
+    browser.press(ENTER)
+    browser.find("dialog[open]")
+    earlier = [title.split(" · ")[1:] for title in texts(browser, "dialog li")]
+    assert earlier == [["SpiceDB", "an_hour_of_work"], ["OpenFGA", "user, shop"]], earlier
+    browser.press(TAB + ENTER)
+    browser.sees("the earlier texts", ".said")
+    assert value(browser, "schema") == MODEL
+
+
+def assertions_are_taken_as_the_playground_of_spicedb_writes_them(browser: Browser) -> None:
+    begin(browser)
+    enter(browser, "assertions", "assertTrue:\n  - document:plan#view@user:ada\n")
+    validated(browser, "The assertion holds")
+    tabs = (
+        "# Both tabs.\nassertTrue:\n- document:plan#view@user:ada\nassertCaveated: []\nassertFalse:\n- document:plan#view@user:{}\n"
+        "document:plan#owner:\n- '[user:ada] is <document:plan#owner>'\n"
+    )
+    enter(browser, "assertions", tabs.format("emil"))
+    validated(browser, "1 problem")
+    assert texts(browser, "#play-assertions-findings b") == ["line 6: "]
+    enter(browser, "assertions", tabs.format("eva"))
+    validated(browser, "All 3 assertions hold")
+    choose(browser, "open", {"tabs.yaml": Path(saved(browser, "save", "playground.yaml")).read_bytes()})
+    validated(browser, "All 3 assertions hold")
+    assert value(browser, "assertions").count("assertions:\n  assertTrue:") == 1, "the saved file has the usual form"
+
+
 def markup_stays_text_in_the_playground(browser: Browser) -> None:
     begin(browser)
     for part in PARTS:
@@ -228,6 +307,9 @@ STEPS = (
     the_live_schema_goes_back_as_a_file_with_its_commands,
     files_of_both_languages_open_and_save,
     a_link_holds_the_text_and_a_reload_keeps_it,
+    a_link_of_an_earlier_version_opens,
+    no_change_of_language_or_example_loses_typed_text,
+    assertions_are_taken_as_the_playground_of_spicedb_writes_them,
     markup_stays_text_in_the_playground,
     the_playground_needs_no_mouse,
     the_playground_stands_still_on_a_telephone,

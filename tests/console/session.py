@@ -7,6 +7,7 @@ import sys
 import traceback
 
 import playground
+import proofs
 import workbench
 from browser import Browser, wait
 from pages import BASE, BINARY, CHROMIUM, HERE, HOME, KEY, MARKUP, PICTURES, ask, go, index_of, log_in, page, quorate
@@ -417,6 +418,7 @@ STEPS = (
     workbench.nothing_jumps_on_a_telephone,
     workbench.each_node_has_its_last_hour,
     *playground.STEPS,
+    *proofs.STEPS,
     names_never_become_markup,
     pictures_are_taken,
     a_node_that_dies_goes_red,
