@@ -25,7 +25,7 @@ export const listed = (relationships) => h("ul", { class: "given" }, relationshi
 
 /** What stands below an answer: the example, the size that was searched, or the reason. `load` takes an example. */
 export function groundsOf({ kind, example, objectsPerType, message }, load) {
-  if (kind === "JUDGEMENT_KIND_BOUNDED") return h("p", {}, `There is no example with up to ${objectsPerType} objects of each type. A larger one may exist.`);
+  if (kind === "JUDGEMENT_KIND_BOUNDED") return h("p", {}, `No example with up to ${objectsPerType} objects of each type was found. There may be a larger one, or one with other values for caveats and attributes.`);
   if (!example) return message && h("p", {}, quoted(message));
   const { subject, resource, relationships, context, allowed, denied } = example;
   const names = (verb, checks) => checks.length > 0 && `${verb} ${checks.map((check) => `\`${partsOf(check).relation}\``).join(", ")}`;
