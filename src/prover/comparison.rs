@@ -92,8 +92,9 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
 
+    use nix::time::{ClockId, clock_gettime};
     use quorate_core::engine::CancelToken;
     use quorate_core::schema::spicedb;
 
@@ -207,6 +208,29 @@ mod tests {
         let budget = Budget::default().on_behalf_of(CancelToken::until(Instant::now()));
         let members = compared(FOLDERS, ["viewer", "owner"], &budget).members;
         assert!(members.len() == 8 && members.iter().all(|it| it.gains == Verdict::NotJudged(Reason::OutOfBudget)));
+    }
+
+    #[test]
+    fn the_caveats_that_the_engine_evaluates_are_paid_for() {
+        let text = "use attributes
+            caveat slow(list list<int>) { list.all(a, list.all(b, a + b >= 0)) }
+            definition user {}\ndefinition robot { attribute root: bool }
+            definition document { relation owner: user; permission view = (slow(LIST) & subject.root) + PART }";
+        let steps = |length: usize| {
+            let text = text.replace("LIST", &format!("{:?}", vec![1; length]));
+            compared(&text, ["nil", "owner"], &Budget::default()).steps
+        };
+        assert!(steps(100) > 5 * steps(1), "{} beside {}", steps(100), steps(1));
+    }
+
+    #[test]
+    fn a_type_with_very_many_permissions_takes_no_time_beside_its_steps() {
+        let now = || Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("the clock exists"));
+        let members: String = (0..20_000).map(|number| format!("permission step{number} = nil\n")).collect();
+        let schema = Arc::new(spicedb::parse(&format!("definition document {{\n{members}}}")).expect("valid"));
+        let start = now();
+        let comparison = compare(&schema, &schema, &Budget { steps: 0, ..Budget::default() });
+        assert!(comparison.members.len() == 20_000 && now() - start < Duration::from_secs(5), "{:?}", now() - start);
     }
 
     #[test]

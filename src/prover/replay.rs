@@ -21,6 +21,9 @@ use crate::world::{Object, Relationship, Target};
 const STEPS_PER_CHECK: usize = 50;
 /// The engine's own limit counts on the large stacks of a node's threads for evaluation.
 const MAX_DEPTH: u32 = 250;
+/// The engine also evaluates calls that no formula has, because they cannot decide anything.
+const MAX_CAVEAT_STEPS: u64 = 200_000;
+const CAVEAT_STEPS_PER_STEP: u64 = 4;
 const PEOPLE: [&str; 4] = ["ann", "bob", "cai", "dee"];
 
 /// An example that the engine has not seen yet.
@@ -116,6 +119,13 @@ pub(crate) enum Replayed {
     BreaksAssumption(Object),
 }
 
+/// The engine's answer to one check.
+struct Checked {
+    /// `None` if the check is conditional or fails.
+    is_allowed: Option<bool>,
+    caveat_steps: u64,
+}
+
 /// The engine, for two schemas.
 pub(crate) struct Replay<'a> {
     pub(crate) schemas: [&'a Schema; 2],
@@ -145,8 +155,9 @@ impl<'a> Replay<'a> {
         let mut is_broken = |question: &Question, resource: &ObjectRef, subject: &SubjectRef| {
             meter.spend(2 * STEPS_PER_CHECK)?;
             let [premise, conclusion] = [&question.premise, &question.conclusion]
-                .map(|it| self.allows(it.side, &view, resource, &it.name, subject, &context));
-            Ok(match (premise, conclusion) {
+                .map(|it| self.check(it.side, &view, resource, &it.name, subject, &context));
+            meter.spend(((premise.caveat_steps + conclusion.caveat_steps) / CAVEAT_STEPS_PER_STEP) as usize)?;
+            Ok(match (premise.is_allowed, conclusion.is_allowed) {
                 (Some(false), _) | (_, Some(true)) => Some(false),
                 (Some(true), Some(false)) => Some(true),
                 (None, _) | (_, None) => None,
@@ -168,8 +179,8 @@ impl<'a> Replay<'a> {
         Ok(Replayed::Confirmed)
     }
 
-    /// `None` if the check is conditional or fails. A schema allows nothing that it has no name for.
-    fn allows(
+    /// A schema allows nothing that it has no name for.
+    fn check(
         &self,
         side: Side,
         view: &dyn TupleReader,
@@ -177,21 +188,24 @@ impl<'a> Replay<'a> {
         name: &RelationName,
         subject: &SubjectRef,
         context: &CheckContext,
-    ) -> Option<bool> {
+    ) -> Checked {
         let schema = self.schemas[side];
         if schema.attribute(resource.object_type.as_str(), name.as_str()).is_some() {
-            return Some(false);
+            return Checked { is_allowed: Some(false), caveat_steps: 0 };
         }
         let plan = self.plans[side].get_or_init(|| Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side]));
-        let budget = engine::Budget { max_depth: MAX_DEPTH, ..engine::Budget::default() };
-        match engine::check(plan, view, resource, name, subject, context, &budget) {
+        let budget =
+            engine::Budget { max_depth: MAX_DEPTH, max_caveat_steps: MAX_CAVEAT_STEPS, ..engine::Budget::default() };
+        let (is_allowed, caveat_steps) = match engine::check(plan, view, resource, name, subject, context, &budget) {
             Ok(outcome) => match outcome.decision {
-                Decision::Allowed => Some(true),
-                Decision::Denied => Some(false),
-                Decision::Conditional { .. } => None,
+                Decision::Allowed => (Some(true), outcome.caveat_steps),
+                Decision::Denied => (Some(false), outcome.caveat_steps),
+                Decision::Conditional { .. } => (None, outcome.caveat_steps),
             },
-            Err(CheckError::UnknownDefinition { .. } | CheckError::UnknownRelation { .. }) => Some(false),
-            Err(_) => None,
-        }
+            Err(CheckError::UnknownDefinition { .. } | CheckError::UnknownRelation { .. }) => (Some(false), 0),
+            Err(CheckError::CaveatStepsExceeded { max_steps }) => (None, max_steps),
+            Err(_) => (None, 0),
+        };
+        Checked { is_allowed, caveat_steps }
     }
 }

@@ -97,9 +97,10 @@ impl Subjects {
                 }
             }
         }
+        // Once for each type: it has a kind for each of its members, and `is_person` reads them all.
+        let people: HashSet<_> = definitions().map(|it| &it.name).filter(|name| is_person(schemas, name)).collect();
         subjects.kinds.sort_by_cached_key(|kind| {
-            let name = kind.object_type.as_str();
-            (kind.tier, !name.ends_with("user"), !is_person(schemas, &kind.object_type))
+            (kind.tier, !kind.object_type.as_str().ends_with("user"), !people.contains(&kind.object_type))
         });
         if Mutant::NoUsersetSubjects.is_on() {
             subjects.kinds.retain(|kind| kind.tier == Tier::Objects);
