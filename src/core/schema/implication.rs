@@ -83,6 +83,7 @@ mod tests {
             ("doc: parent->veiw => view", "6: no type that `parent` leads to has `veiw`"),
             ("doc: view->view => view", "6: permission `view` is on the left of an arrow"),
             ("doc: named(title) => view", "6: "),
+            ("doc: owner - view + owner => nil", "12: `+` binds more tightly"),
             ("doc: view", "10: expected `=>`"),
             ("view => owner", "6: expected `:`"),
             ("doc: view => owner => view", "20: expected the end"),
@@ -90,6 +91,16 @@ mod tests {
             let found = shown(spicedb::implications(text, &schema, &[claim]).remove(0), Language::Spicedb);
             assert!(found.starts_with(expected), "{claim}: {found}");
         }
+    }
+
+    #[test]
+    fn the_arrows_of_all_claims_together_are_limited() {
+        let names: Vec<String> = (0..500).map(|number| format!("type{number}")).collect();
+        let types: String = names.iter().map(|name| format!("definition {name} {{ relation owner: doc }}\n")).collect();
+        let text = format!("{types}definition doc {{ relation parent: {} }}", names.join(" | "));
+        let claim = format!("doc: {} => nil", ["parent->owner"; 150].join(" + "));
+        let read = spicedb::implications(&text, &spicedb::parse(&text).expect("valid"), &[&claim, &claim]);
+        assert!(matches!(&read[..], [Ok(_), Err(error)] if error.message.contains("possible targets")));
     }
 
     #[test]

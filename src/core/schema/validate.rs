@@ -11,6 +11,7 @@
 //!
 //! Attributes are read by calls alone: none is a userset, or on either side of an arrow.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::attributes::AttributeIndex;
@@ -103,15 +104,23 @@ pub(super) struct ExpressionRules<'a> {
     schema: &'a Schema,
     wildcards: BTreeMap<RelationRef<'a>, RelationRef<'a>>,
     attributes: AttributeIndex<'a>,
+    /// Of all leaves so far. Checking an arrow takes a step for each.
+    arrow_targets: Cell<usize>,
 }
 
 impl<'a> ExpressionRules<'a> {
     pub(super) fn of(schema: &'a Schema) -> Self {
-        Self { schema, wildcards: wildcard_reach(schema), attributes: AttributeIndex::of(schema) }
+        let attributes = AttributeIndex::of(schema);
+        Self { schema, wildcards: wildcard_reach(schema), attributes, arrow_targets: Cell::new(0) }
     }
 
     /// Says what is wrong with a leaf of an expression about `definition`.
     pub(super) fn check(&self, definition: &Definition, leaf: &Rewrite) -> Result<(), String> {
+        let limit = limits::ARROW_TARGETS;
+        self.arrow_targets.set(self.arrow_targets.get() + targets_of(definition, leaf));
+        if self.arrow_targets.get() > limit {
+            return Err(format!("the arrows of this list have more than {limit} possible targets; split the file"));
+        }
         // Only the details of a finding name the permission.
         let unnamed = RelationName::new("expression").expect("a constant");
         match leaf_fault(&self.wildcards, definition, &unnamed, leaf) {

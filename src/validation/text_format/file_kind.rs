@@ -21,7 +21,8 @@ pub enum FileKind {
 /// The words that can begin a schema.
 const SCHEMA_WORDS: [&str; 5] = ["definition", "caveat", "use", "partial", "import"];
 /// The top-level names in a validation file.
-pub const VALIDATION_NAMES: [&str; 5] = ["schema", "schemaFile", "relationships", "assertions", "validation"];
+pub const VALIDATION_NAMES: [&str; 7] =
+    ["schema", "schemaFile", "relationships", "assertions", "validation", "invariants", "assumptions"];
 
 impl FileKind {
     /// The kind of `text`, if its first significant line shows it.

@@ -105,6 +105,7 @@ mod tests {
         write("b/tests.yaml", "# tests\nschemaFile: ../root.zed");
         write("b/compose.yml", "services:\n  schema: {}\n");
         write("b/typing.yml", "shema: ''\nassertions: {}\n");
+        write("c.yaml", "invariants: ['doc: viewer => nil']\n");
         write("b/readme.md", "schema: x");
         write(".github/tests.yaml", "schema: x");
         write("empty/readme.md", "");
@@ -119,7 +120,15 @@ mod tests {
         };
         assert_eq!(
             names(folder.path()),
-            ["b/tests.yaml", "b/typing.yml", "fga/fga.mod", "fga/model.fga", "fga/store.fga.yaml", "root.zed"]
+            [
+                "b/tests.yaml",
+                "b/typing.yml",
+                "c.yaml",
+                "fga/fga.mod",
+                "fga/model.fga",
+                "fga/store.fga.yaml",
+                "root.zed"
+            ]
         );
         assert_eq!(names(&folder.path().join("parts/user.zed")), ["parts/user.zed"]);
         assert!(files(&folder.path().join("empty")).expect_err("nothing").message.contains("no validation files"));

@@ -39,6 +39,11 @@ impl Parser<'_> {
         let conclusion = self.expression()?.expr;
         self.take(TokenKind::Terminator)?;
         self.expect(TokenKind::End)?;
+        // A claim that is read otherwise than it was meant could be proved, and nobody would look at it again.
+        if let Some(offset) = self.mixed {
+            let message = "`+` binds more tightly than `&` and `-`; add parentheses to say what is meant";
+            return Err(SchemaError::parse(self.text, offset, message));
+        }
         Ok((object_type, premise, conclusion))
     }
 
