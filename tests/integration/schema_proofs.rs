@@ -101,7 +101,9 @@ async fn two_files_are_compared_for_all_data_without_a_cluster() {
         (&document["changes"][0]["name"], &document["comparison"]["no_gains"]),
         (&json!("document#view"), &json!(false))
     );
-    assert_eq!(folder.diff(OLD, OLD, &["--same"]).await.out, "no changes\n");
+    assert_eq!(folder.diff(OLD, OLD, &[]).await.out, "no changes\n");
+    let ran = folder.diff(OLD, OLD, &["--same", "--except", "document#veiw"]).await;
+    assert!(ran.out.ends_with("veiw (proved)\n") && ran.err.contains("document#veiw is not needed"), "{ran:#?}");
 }
 
 #[tokio::test]
@@ -202,14 +204,14 @@ async fn the_invariants_of_the_readme_are_proved() {
         after.and_then(|rest| rest.split("```").next()).expect(language)
     };
     let folder = Folder::new();
-    let promises = format!("schemaFile: schema.zed\n{}", block("yaml"));
+    let promises = block("yaml");
     folder.file("schema.zed", block("zed"));
-    let ran = folder.validate("promises.yaml", &promises).await;
+    let ran = folder.validate("promises.yaml", promises).await;
     assert!(ran.code == Some(0) && ran.out.ends_with(", 2 invariants proved)\n") && ran.err.is_empty(), "{ran:#?}");
 
     // If a ban does not stop an owner from editing, both fail, and what is printed runs as a test.
     folder.file("schema.zed", &block("zed").replace("(owner + parent->edit) - banned", "owner + parent->edit"));
-    let ran = folder.validate("promises.yaml", &promises).await;
+    let ran = folder.validate("promises.yaml", promises).await;
     assert_eq!((ran.code, ran.out.matches("does not hold, for example").count()), (Some(1), 2), "{ran:#?}");
     let test: Vec<&str> = ran.out.lines().skip(1).map_while(|line| line.strip_prefix("  ")).collect();
     assert_eq!(test.iter().filter(|line| line.starts_with("  document:")).count(), 2, "{ran:#?}");

@@ -13,7 +13,7 @@ use crate::api::from_planned;
 use crate::connection::ConnectionArgs;
 use crate::failure::{Exit, Failure};
 use crate::model::SchemaVersionId;
-use crate::output::{Output, note};
+use crate::output::{Output, note, print_line};
 use crate::schema_file;
 
 const EXAMPLES: &str = "\
@@ -53,7 +53,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DiffArgs) -> Result<E
         let plan = write_plan::ask(connection, &source).await?;
         let compared = Comparison::with_active(connection, &source).await;
         plan.print(connection.json, compared.as_ref())?;
-        return conclude(&args.requirement, compared);
+        return conclude(&args.requirement, compared, connection.json);
     };
     let (changes, compared) = if are_files(&args.file, to)? {
         let (changes, comparison) = files(&args.file, to).await?;
@@ -72,13 +72,22 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DiffArgs) -> Result<E
         comparison::lines(&changes, compared.as_ref()).iter().try_for_each(|line| output.line(line))?;
     }
     output.flush()?;
-    conclude(&args.requirement, compared)
+    conclude(&args.requirement, compared, connection.json)
 }
 
 /// Only a requirement makes the comparison matter for the exit code.
-pub(super) fn conclude(requirement: &RequirementArgs, compared: Result<Comparison, Failure>) -> Result<Exit, Failure> {
+pub(super) fn conclude(
+    requirement: &RequirementArgs,
+    compared: Result<Comparison, Failure>,
+    as_json: bool,
+) -> Result<Exit, Failure> {
     if requirement.is_given() {
-        requirement.check(&compared?)?;
+        let comparison = compared?;
+        requirement.check(&comparison)?;
+        if !as_json {
+            print_line(format_args!("the new schema {} (proved)", requirement.claim()))?;
+        }
+        requirement.warn_of_idle_exceptions(&comparison);
     }
     Ok(Exit::Done)
 }

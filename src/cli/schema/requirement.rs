@@ -64,6 +64,15 @@ impl RequirementArgs {
         Err(Failure::new(message).hint(hint).because("NOT_PROVED"))
     }
 
+    /// Warns of each exception that is not needed: it is mistyped, or would hide a later change.
+    pub(super) fn warn_of_idle_exceptions(&self, comparison: &Comparison) {
+        let unmet = comparison.members.iter().filter(|member| !self.is_met(member, self.except_unaccepted_usersets));
+        let needed: Vec<String> = unmet.map(ComparedMember::full_name).collect();
+        for name in self.except.iter().filter(|name| !needed.contains(name)) {
+            note(format_args!("warning: --except {name} is not needed for this change; remove it"));
+        }
+    }
+
     fn is_met(&self, member: &ComparedMember, allows_usersets: bool) -> bool {
         let suffices = |judgement: &Judgement| match judgement {
             Judgement::Proved => true,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use tonic::Response;
+use tonic::{Code, Response};
 
 use super::comparison::Comparison;
 use super::requirement::RequirementArgs;
@@ -86,7 +86,7 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
         let refusal = plan.refusal();
         let compared = Comparison::with_active(connection, source).await;
         plan.print(connection.json, compared.as_ref())?;
-        return refusal.map_or_else(|| diff::conclude(&args.requirement, compared), Err);
+        return refusal.map_or_else(|| diff::conclude(&args.requirement, compared, connection.json), Err);
     }
     if args.requirement.is_given() {
         return write_if_proved(connection, args, source).await;
@@ -131,11 +131,21 @@ async fn write_if_proved(connection: &ConnectionArgs, args: WriteArgs, source: &
     let answer = cluster
         .write_once(&key, async |node| node.schema_versions().replace_schema(request.clone()).await)
         .await
-        .map_err(|error| source.locate(key.explain(error)))?;
+        .map_err(|error| {
+            // The reads for the proof were answered, so the address is right.
+            if error.code() != Code::Unimplemented || error.outcome_unknown() {
+                return source.locate(key.explain(error));
+            }
+            Failure::new("the schema was not changed: the node is of an earlier version, which cannot require a proof")
+                .hint("upgrade the nodes; until then, run `quorate schema diff` with these options before the write")
+                .because("UNIMPLEMENTED")
+        })?;
     let (mut document, text) = receipt(Some(answer.model).filter(|model| !model.is_empty()), &answer.zookie);
     document["comparison"] = compared.json();
     let text = format!("the new schema {} (proved)\n{text}", args.requirement.claim());
-    args.awaits.done(connection, &answer.zookie, document, text).await
+    let exit = args.awaits.done(connection, &answer.zookie, document, text).await?;
+    args.requirement.warn_of_idle_exceptions(&compared);
+    Ok(exit)
 }
 
 /// What is printed after a write, for programs and for people.
