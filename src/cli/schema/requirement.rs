@@ -2,6 +2,7 @@
 
 use crate::comparison::Comparison;
 use crate::failure::Failure;
+use crate::output::note;
 use crate::validation::{ComparedMember, Judgement};
 
 /// The maximum number of permissions that a failure names.
