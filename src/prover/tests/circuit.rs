@@ -1,4 +1,4 @@
-//! Evaluates schemas for one subject in a whole batch of worlds at once, some thousand times as fast as the reference evaluator.
+//! Evaluates schemas for one subject in a whole batch of worlds at once, far faster than the reference evaluator.
 //! It only proposes worlds: the reference evaluator confirms each that counts, and is compared with it on random ones.
 //!
 //! It shares nothing with the prover. Every member of every object is a gate, and the gates are iterated to their fixpoint.
@@ -344,7 +344,7 @@ impl<'a> Circuit<'a> {
         self.all(ways)
     }
 
-    /// A key can hold whatever any of the schemas accepts. A schema that does not accept it ignores it, or lets it exclude only.
+    /// A key can hold whatever one of the schemas accepts. The other ignores it, or lets it exclude only.
     fn row(&mut self, at: &Place, name: &RelationName, subject: SubjectRef) -> Row {
         let key = TupleKey { resource: at.object.clone(), relation: name.clone(), subject };
         if let Some(rows) = self.rows.get(&key) {

@@ -166,11 +166,12 @@ fn draft(rng: &mut StdRng, features: &Features, may_exclude_itself: bool) -> Sch
             *member_mut(&mut schema, &definition.name, &name) = Member::Relation(relation);
         }
     }
+    let is_tangled = rng.random_bool(0.25);
     for (rank, name) in PERMISSIONS.map(relation_name).iter().enumerate() {
         for (object_type, _) in sizes.iter().filter(|(_, permissions)| rank < *permissions) {
             let object_type = type_name(object_type);
             for _ in 0..20 {
-                let later = &PERMISSIONS[rank + 1..];
+                let later = if is_tangled { &[] } else { &PERMISSIONS[rank + 1..] };
                 let scope = Scope { schema: &schema, features, object_type: &object_type, own: Some(name), later };
                 let permission = scope.permission(rng);
                 *member_mut(&mut schema, &object_type, name) = Member::Permission(permission);

@@ -40,7 +40,7 @@ fn run(seed: u64, tally: &mut Tally) -> Vec<Fault> {
     let mut faults = false_warnings(&schema, rng, BATCHES / 4, tally);
     for case in cases {
         let trial = Trial::new(case, rng, BATCHES);
-        // A search that finds nothing spends all that it may. An example can be poor for want of steps, but nothing can be false.
+        // A search that finds nothing spends all that it may. For want of steps an example can be poor, but nothing false.
         let frugal = Budget { steps_per_question: 150_000, objects_per_type: 3, ..Budget::default() };
         let (verdicts, steps) = trial.case.verdicts(&frugal);
         tally.add("steps of the prover", steps as usize);

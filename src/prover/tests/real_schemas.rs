@@ -72,7 +72,7 @@ fn processor_time() -> Duration {
 /// Compares each pair, and prints what the slowest ones cost.
 fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u64) {
     let mut costs = Vec::new();
-    let mut unsettled = 0;
+    let mut unsettled = Vec::new();
     for (name, old, new) in pairs {
         let case = Case::of_change(old, new);
         let start = processor_time();
@@ -82,7 +82,9 @@ fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u
         let mut unproved = 0;
         for (question, verdict) in case.questions.iter().zip(&verdicts).filter(|(_, it)| !it.is_proved()) {
             assert_ne!(*verdict, Verdict::NotJudged(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
-            unsettled += usize::from(matches!(verdict, Verdict::NoExample { .. }));
+            if matches!(verdict, Verdict::NoExample { .. }) {
+                unsettled.push(format!("neither a proof nor an example: {name}: {}\n{case}", question.name));
+            }
             unproved += 1;
             // The reference evaluator is slow on large schemas.
             if unproved <= 2 || matches!(verdict, Verdict::NotJudged(_)) {
@@ -92,7 +94,10 @@ fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u
         costs.push((time, steps, unproved, name));
     }
     costs.sort();
-    println!("{} comparisons, the median in {:?}; {unsettled} times no example", costs.len(), costs[costs.len() / 2].0);
+    println!("{} comparisons, the median in {:?}", costs.len(), costs[costs.len() / 2].0);
+    if let Some(shortest) = unsettled.iter().min_by_key(|it| it.len()) {
+        println!("{} times {shortest}", unsettled.len());
+    }
     for (time, steps, unproved, name) in costs.iter().rev().take(5) {
         println!("{time:>10.1?} {steps:>10} steps, {unproved} not proved: {name}");
     }

@@ -111,8 +111,8 @@ fn everybody() -> Call {
     Call::Flag(AttributeRef { holder: AttributeHolder::Object, name: relation_name(EVERYBODY) })
 }
 
-/// Adds to `extended` what the reference evaluator needs to read a relationship that `schema` does not accept. Whatever it leads
-/// to that the schema does not define, everybody has.
+/// Adds to `extended` what the reference evaluator needs to read a relationship that `schema` does not accept. Whatever it
+/// leads to that the schema does not define, everybody has.
 fn make_readable(schema: &Schema, extended: &mut Schema, mut key: TupleKey) -> TupleKey {
     if let Member::Permission(it @ Permission { written: None, .. }) =
         member_mut(extended, &key.resource.object_type, &key.relation)

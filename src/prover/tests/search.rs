@@ -92,8 +92,8 @@ impl Case {
         subjects
     }
 
-    /// The refutations of each question by subjects up to the class `last`, and how many worlds were tried. `batches` is how many
-    /// are tried of each kind for a user; other subjects get fewer.
+    /// The refutations of each question by subjects up to the class `last`, and how many worlds were tried. `batches` is how
+    /// many are tried of each kind for a user; other subjects get fewer.
     pub(super) fn search(&self, rng: &mut StdRng, last: SubjectClass, batches: usize) -> (Vec<Refutations>, usize) {
         let schemas = Schemas::new(self.schemas.iter().map(Arc::as_ref).collect());
         let mut found = vec![Refutations::default(); self.questions.len()];
