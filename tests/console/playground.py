@@ -227,10 +227,15 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     activate(browser, "#play-example")
     validated(browser, "All 3 assertions hold")
     wait("a link", lambda: "text=" in browser.run("return location.hash"))
-    # The reload does not wait for the pause in typing, so the address is older than the text.
+    older = browser.run("return location.hash")
+    enter(browser, "check", "document:plan")
+    wait("a newer link", lambda: browser.run("return location.hash") != older)
+    # A reload waits for no pause in typing, and opens the address that it began with.
     enter(browser, "check", "document:plan#view@user:eva")
+    browser.run("history.replaceState(null, '', arguments[0])", older)
     browser.reload()
-    assert [value(browser, "schema"), value(browser, "check")] == [example, "document:plan#view@user:eva"]
+    kept = [value(browser, "schema"), value(browser, "check")]
+    assert kept == [example, "document:plan#view@user:eva"], kept
     browser.run("document.getElementById('play-earlier').focus()")
     browser.press(ENTER)
     browser.find("dialog[open]")

@@ -24,6 +24,9 @@ const HINTS = {
   true: { check: "document:plan#viewer@user:ada", invariants: 'invariants:\n  - "document: owner => viewer"' },
 };
 
+/** The address of a reload, until it is opened. The page before may have kept newer texts since the reload began. */
+let reloaded = performance.getEntriesByType("navigation")[0]?.type === "reload" ? location.hash : undefined;
+
 const button = (id, text, onclick, label) => h("button", { id, type: "button", class: "quiet", onclick, "aria-label": label }, text);
 const liveSchema = async () => (await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) })).schemaText;
 
@@ -144,7 +147,8 @@ class Playground {
   }
 
   async begin(text) {
-    const isNew = text && text !== this.shelf.link;
+    const isNew = text && text !== this.shelf.link && !(this.draft && reloaded === this.address);
+    reloaded = undefined;
     const linked = isNew && (await unpack(text).catch(() => undefined));
     if (this.isClosed) return;
     if (linked && this.draft && !isSame(linked, this.draft)) return this.replace(linked, "These are the texts of the link.");
