@@ -130,7 +130,7 @@ async fn versions_of_the_schema_are_listed_compared_and_shown() {
     let after = versions().await;
     assert_eq!(after[1..], before);
     let changed = at(&["diff", &after[1], &after[0]]).await;
-    let expected = "+ definition folder\n1 other permission is the same for all data (proved)";
+    let expected = "+ definition folder\n2 other permissions are the same for all data (proved)";
     assert_eq!((changed.code, changed.out.trim()), (DONE, expected), "{changed:?}");
     assert_eq!(at(&["show", &after[1]]).await.out.trim(), SCHEMA.trim());
     assert_eq!(at(&["versions", "--limit", "1", "--json"]).await.out.lines().count(), 1);
