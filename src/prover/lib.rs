@@ -1,0 +1,44 @@
+//! Proofs about schemas, for all relationships: what a change allows, whether invariants hold, which parts do nothing.
+//!
+//! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal
+//! logic, and a check asks for its least solution. Every question here is whether one formula implies another.
+//!
+//! | step | in |
+//! |---|---|
+//! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
+//! | members that are built alike become one, which settles most questions | `system.rs` |
+//! | the others are proved by induction, one object at a time | `question.rs`, `induction.rs` |
+//! | failing that, small worlds are searched for an example | `search.rs`, `world.rs`, `values.rs` |
+//! | the engine confirms it | `replay.rs` |
+//!
+//! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
+//! `mutants.rs` lets tests break each. Knows no stored data and words no answer; no check runs any of it.
+
+mod budget;
+mod circuit;
+mod comparison;
+mod components;
+mod findings;
+mod formula;
+mod induction;
+mod interner;
+mod invariants;
+mod mutants;
+mod question;
+mod replay;
+mod search;
+mod subjects;
+mod system;
+#[cfg(test)]
+mod tests;
+mod translation;
+mod values;
+mod verdict;
+mod vocabulary;
+mod world;
+
+pub use budget::Budget;
+pub use comparison::{Comparison, MemberComparison, Presence, compare};
+pub use findings::{Finding, FindingKind, findings};
+pub use invariants::{Judgement, judge};
+pub use verdict::{Example, Reason, Verdict};
