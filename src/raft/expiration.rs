@@ -153,8 +153,8 @@ impl ExpirationTask {
             if trust.doubts() && !doubted {
                 log_warn!(
                     milliseconds = confirmed.0,
-                    "a majority of the wall clocks jumped ahead: relationships that have only expired by these clocks are \
-                     kept for the grace period"
+                    "the wall clocks are further ahead of the log than the grace period, after a jump or a time without writes: \
+                     relationships that have expired since are kept for one more grace period"
                 );
             }
             doubted = trust.doubts();

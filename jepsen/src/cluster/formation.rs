@@ -71,7 +71,7 @@ pub struct Cluster {
     /// The client port of a spare process; the next one is for its peers.
     pub(super) spare_port: u16,
     membership_lock: Mutex<()>,
-    clock_lock: Mutex<()>,
+    clock_lock: Mutex<Vec<usize>>,
 }
 
 impl Cluster {
@@ -155,7 +155,7 @@ impl Cluster {
             plan: plan.clone(),
             spare_port: SPARE_PORT,
             membership_lock: Mutex::new(()),
-            clock_lock: Mutex::new(()),
+            clock_lock: Mutex::default(),
         }
     }
 
@@ -237,9 +237,10 @@ impl Cluster {
         &self.membership_lock
     }
 
-    /// The lock of faults that set the clocks of nodes. It is taken before that of any process.
+    /// The lock of faults that set the clocks of nodes, with the nodes whose clocks have drifted last. It is taken before that of
+    /// any process.
     #[must_use]
-    pub fn clock_lock(&self) -> &Mutex<()> {
+    pub fn clock_lock(&self) -> &Mutex<Vec<usize>> {
         &self.clock_lock
     }
 

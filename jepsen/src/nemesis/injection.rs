@@ -50,11 +50,15 @@ pub(super) async fn inflict(stage: &RunContext, step: Step, leader: Option<usize
         FaultKind::Rolling => processes::rolling(stage, &shuffled).await,
         FaultKind::ClockJump => processes::clock_jump(stage, &all).await,
         FaultKind::Clock => {
-            let _clocks = stage.cluster.clock_lock().lock().await;
+            let mut drifted = processes::lock_clocks(stage).await;
             let victims = if step.on_leader { vec![led] } else { shuffled[..size.div_ceil(2)].to_vec() };
             let voters = victims.iter().filter(|victim| **victim <= stage.cluster.voters()).count();
             let carries_on = !step.is_last && 2 * voters > stage.cluster.voters();
-            processes::clock(stage, &victims, step.lasts, processes::ClockFault::new(luck, carries_on)).await
+            let wrong = processes::ClockFault::new(luck, carries_on);
+            if matches!(wrong, processes::ClockFault::Drift(_)) {
+                drifted.clone_from(&victims);
+            }
+            processes::clock(stage, &victims, step.lasts, wrong).await
         }
         FaultKind::Transfer => members::transfer(stage, led, voter).await,
         FaultKind::Membership => {

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tokio::sync::MutexGuard;
 use tokio::task::JoinSet;
 
 use super::injection::Injection;
@@ -132,6 +133,22 @@ fn certain(ahead: f64, window: Duration) -> f64 {
     ahead.signum() * (ahead.abs() - window.as_secs_f64()).max(0.0)
 }
 
+/// The time until a process has read the file with its offset again.
+const CLOCK_CACHE: Duration = Duration::from_millis(1_200);
+
+/// Takes the lock of the clocks, when the nodes of the last drift have seen its end, as its record says. A node that went from a
+/// drift straight into a jump would doubt the jump, and go on with the only other time that it knows: the one that had drifted.
+pub(super) async fn lock_clocks(stage: &RunContext) -> MutexGuard<'_, Vec<usize>> {
+    let mut drifted = stage.cluster.clock_lock().lock().await;
+    if !drifted.is_empty() {
+        stage.wait(CLOCK_CACHE).await;
+    }
+    for number in std::mem::take(&mut *drifted) {
+        answers(stage, number, BACK).await;
+    }
+    drifted
+}
+
 /// Makes clocks wrong for a while. This had an effect if the logs show it.
 pub(super) async fn clock(stage: &RunContext, victims: &[usize], lasts: Duration, wrong: ClockFault) -> Injection {
     let clocks: Vec<_> = victims.iter().filter_map(|victim| Some((*victim, stage.cluster.clock(*victim)?))).collect();
@@ -189,7 +206,7 @@ const JUMP_OF_ALL: Duration = Duration::from_secs(6);
 
 /// Makes all clocks jump ahead and return. No node starts meanwhile: it could not tell the jump from its downtime.
 pub(super) async fn clock_jump(stage: &RunContext, all: &[usize]) -> Injection {
-    let _clocks = stage.cluster.clock_lock().lock().await;
+    let _clocks = lock_clocks(stage).await;
     let mut nodes = Vec::new();
     // Locked in the order of their numbers, to avoid deadlocks.
     for number in all {

@@ -66,7 +66,10 @@ impl Offset {
 /// Decides which time a process trusts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockGuard {
+    /// What a jump is measured against.
     trusted: Offset,
+    /// The offset of the last reading that was used, with the small steps since `trusted`. A doubt goes on from it.
+    accepted_ms: i64,
     doubted: Option<Offset>,
 }
 
@@ -75,11 +78,13 @@ impl ClockGuard {
     pub const TOLERANCE_MS: u64 = 60_000;
     /// A jump that has lasted this long is followed.
     pub const DOUBT_PERIOD: Duration = Duration::from_secs(3600);
+    /// Readings of clocks that nobody sets differ by so much. They leave the guard as it is, so threads can share it.
+    const JITTER_MS: u64 = 3;
 
     /// Trusts the wall clock as it is.
     #[must_use]
     pub fn new(reading: ClockReading) -> Self {
-        Self { trusted: Offset::of(reading), doubted: None }
+        Self { trusted: Offset::of(reading), accepted_ms: reading.offset_ms(), doubted: None }
     }
 
     /// Goes on doubting a `jump` that an earlier process found.
@@ -87,7 +92,8 @@ impl ClockGuard {
     pub fn doubting(reading: ClockReading, jump: ClockJump) -> Self {
         let now = Offset::of(reading);
         let trusted = Offset { millis: now.millis.saturating_sub(jump.ahead_ms).min(i64::MAX / 4), ..now };
-        Self { trusted, doubted: Some(Offset { since_ms: now.since_ms - signed(jump.lasted.as_millis()), ..now }) }
+        let doubted = Some(Offset { since_ms: now.since_ms - signed(jump.lasted.as_millis()), ..now });
+        Self { trusted, accepted_ms: trusted.millis, doubted }
     }
 
     /// Whether two times are the same, as far as clocks can be expected to be.
@@ -101,6 +107,9 @@ impl ClockGuard {
         // A small step is used, but becomes the trusted offset only once in a period: many could add up to any error.
         let standing = if self.trusted.matches(reading) {
             self.doubted = None;
+            if self.accepted_ms.abs_diff(reading.offset_ms()) > Self::JITTER_MS {
+                self.accepted_ms = reading.offset_ms();
+            }
             self.trusted
         } else {
             let doubted = self.doubted.filter(|doubted| doubted.matches(reading));
@@ -129,12 +138,12 @@ impl ClockGuard {
     /// The jump that is doubted, after `reading` was observed.
     #[must_use]
     pub fn jump(&self, reading: ClockReading) -> Option<ClockJump> {
-        let ahead_ms = reading.offset_ms().saturating_sub(self.trusted.millis);
+        let ahead_ms = reading.offset_ms().saturating_sub(self.accepted_ms);
         self.doubted.map(|doubted| ClockJump { ahead_ms, lasted: doubted.age(reading) })
     }
 
     fn expected(&self, reading: ClockReading) -> TimestampMs {
-        TimestampMs(u64::try_from(self.trusted.millis + reading.elapsed_ms()).unwrap_or(0))
+        TimestampMs(u64::try_from(self.accepted_ms + reading.elapsed_ms()).unwrap_or(0))
     }
 }
 
@@ -158,7 +167,9 @@ mod tests {
             ("for good", &[(10, YEARS), (3609, YEARS + 3599), (3610, YEARS + 3600)], &[5010, 8609, YEARS + 3600]),
             ("another jump", &[(10, YEARS), (3600, 2 * YEARS), (3700, 2 * YEARS + 100)], &[5010, 8600, 8700]),
             ("the same one again", &[(10, YEARS), (20, 5020), (3700, YEARS + 3690)], &[5010, 5020, 8700]),
-            ("small steps add up", &[(1, 5041), (2, 5082)], &[5041, 5002]),
+            ("small steps add up", &[(1, 5041), (2, 5082)], &[5041, 5042]),
+            ("a correction, then a jump back", &[(10, 5006), (20, 4616), (30, 5026)], &[5006, 5016, 5026]),
+            ("a correction, then a jump ahead", &[(10, 5014), (20, YEARS), (30, 5034)], &[5014, 5024, 5034]),
             ("but not over hours", &[(3600, 8640), (7200, 12_280)], &[8640, 12_280]),
         ] {
             let mut guard = ClockGuard::new(reading(0, 5000));
@@ -166,6 +177,13 @@ mod tests {
                 readings.iter().map(|(at, wall)| guard.observe(reading(*at, *wall)).0 / 1000).collect();
             assert_eq!(times, expected, "{what}");
         }
+    }
+
+    #[test]
+    fn rounding_leaves_the_guard_as_it_is() {
+        let mut guard = ClockGuard::new(reading(0, 5000));
+        guard.observe(ClockReading { elapsed: Duration::from_secs(1), wall: TimestampMs(5_001_001) });
+        assert_eq!(guard, ClockGuard::new(reading(0, 5000)));
     }
 
     #[test]
