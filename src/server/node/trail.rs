@@ -28,8 +28,8 @@ const COPY_INTERVAL: Duration = Duration::from_millis(200);
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The most changes that are read and written together.
-const BATCH_CHANGES: usize = 1_024;
+/// The most changes that are read and written together. The lines of so many fit in a processor's cache.
+const BATCH_CHANGES: usize = 256;
 /// How long a node that stops goes on copying.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -133,13 +133,14 @@ impl TrailFolder {
             reader.resume_after(&line);
         }
         resume_from_files(&mut reader, &self.options)?;
+        let mut buffer = Vec::new();
         let mut unsynced_since: Option<Instant> = None;
         loop {
             let TrailHead { newest, newest_time, .. } = TrailHead::read(&**state)?.unwrap_or_default();
             files.set_second_clock(UNIX_EPOCH + Duration::from_millis(newest_time.0));
             let lines = reader.read(BATCH_CHANGES)?;
             // Also without lines, to notice a file that was deleted.
-            append(&mut files, &lines)?;
+            append(&mut files, &lines, &mut buffer)?;
             if !lines.is_empty() {
                 unsynced_since.get_or_insert_with(Instant::now);
             }
@@ -163,10 +164,10 @@ impl TrailFolder {
     }
 }
 
-fn append(files: &mut SegmentFolder, lines: &[TrailLine]) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    lines.iter().for_each(|line| line.write_to(&mut bytes));
-    files.append(&bytes)?;
+fn append(files: &mut SegmentFolder, lines: &[TrailLine], buffer: &mut Vec<u8>) -> io::Result<()> {
+    buffer.clear();
+    lines.iter().for_each(|line| line.write_to(buffer));
+    files.append(buffer)?;
     METRICS.trail.lines.inc_by(lines.len() as u64);
     for gap in lines.iter().filter(|line| line.event == TrailEvent::Gap) {
         METRICS.trail.gaps.inc();
