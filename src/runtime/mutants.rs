@@ -25,6 +25,14 @@ pub enum Mutant {
     CopyJoinsMinority,
     /// Heartbeats, and the confirmation of a leader, wait for the fsyncs of the voters.
     ConfirmWaitsForDisk,
+    /// A leader is confirmed by any reply that arrives during the round, also by one to an earlier message.
+    LateReplyConfirms,
+    /// A read is answered by a round that began before it.
+    ReadJoinsEarlierRound,
+    /// A voter that asks for a read index counts for the leader, whatever vote it holds.
+    AnyAskerCounts,
+    /// The vote of a voter that asks for a read index also counts for the reads of other nodes.
+    AskerCountsForAll,
     /// A node follows every jump of its wall clock at once.
     FollowClockJump,
     /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
@@ -150,6 +158,10 @@ impl Mutant {
             "copies-take-part" => Self::CopiesTakePart,
             "copy-joins-minority" => Self::CopyJoinsMinority,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
+            "late-reply-confirms" => Self::LateReplyConfirms,
+            "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
+            "any-asker-counts" => Self::AnyAskerCounts,
+            "asker-counts-for-all" => Self::AskerCountsForAll,
             "follow-clock-jump" => Self::FollowClockJump,
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
             "repair-by-one-clock" => Self::RepairByOneClock,
