@@ -23,6 +23,10 @@ pub enum Mutant {
     CopiesTakePart,
     /// A process at a new address counts for a majority, even if its original may have another one.
     CopyJoinsMinority,
+    /// A conflict proves the loss of entries that were acknowledged only after the append was sent.
+    OvertakingFences,
+    /// The appends of a stream do not wait for their turn to enter Raft.
+    AppendsOutOfTurn,
     /// Heartbeats, and the confirmation of a leader, wait for the fsyncs of the voters.
     ConfirmWaitsForDisk,
     /// A leader is confirmed by any reply that arrives during the round, also by one to an earlier message.
@@ -101,6 +105,12 @@ pub enum Mutant {
     AwaitSkipsNodes,
     /// An awaited write does not wait for a node that was removed a moment ago.
     AwaitSkipsRemoved,
+    /// A linearizable read answers at once, although a holder of a read lease may lack what it has read.
+    ReadsDoNotWait,
+    /// A check that answers before its index is stable overlooks what it has read by subject.
+    ReverseReadsUnnoticed,
+    /// A check that answers before its index is stable overlooks changes of anything but relationships.
+    SchemaChangeUnnoticed,
     /// A rule of the revocation barrier is off; [`Rule`](quorate_core::enforcement::SafetyRule) has the rules' names.
     BarrierRule,
 }
@@ -157,6 +167,8 @@ impl Mutant {
             "fence-in-memory" => Self::FenceInMemory,
             "copies-take-part" => Self::CopiesTakePart,
             "copy-joins-minority" => Self::CopyJoinsMinority,
+            "overtaking-fences" => Self::OvertakingFences,
+            "appends-out-of-turn" => Self::AppendsOutOfTurn,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
             "late-reply-confirms" => Self::LateReplyConfirms,
             "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
@@ -196,6 +208,9 @@ impl Mutant {
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "await-skips-nodes" => Self::AwaitSkipsNodes,
             "await-skips-removed" => Self::AwaitSkipsRemoved,
+            "reads-do-not-wait" => Self::ReadsDoNotWait,
+            "reverse-reads-unnoticed" => Self::ReverseReadsUnnoticed,
+            "schema-change-unnoticed" => Self::SchemaChangeUnnoticed,
             name if quorate_core::enforcement::SafetyRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
                 Self::BarrierRule
             }
