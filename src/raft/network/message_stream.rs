@@ -137,7 +137,7 @@ impl Requests {
         connection.into_iter().for_each(Waker::wake);
     }
 
-    fn answer(&self, StreamReply { number, content }: StreamReply) {
+    fn answer(&self, StreamReply { number, content, .. }: StreamReply) {
         let outcome = match content {
             Some(Content::Reply(reply)) => Ok(reply),
             Some(Content::Failure(failure)) => {
@@ -330,7 +330,7 @@ where
                 },
                 () = &mut self.stop, if !self.is_stopping => {
                     self.is_stopping = true;
-                    return Some(Ok(StreamReply { number: self.last, content: Some(Content::Stopping(true)) }));
+                    return Some(Ok(StreamReply { number: self.last, content: Some(Content::Stopping(true)), keeps_order: false }));
                 }
                 request = request => match request.map(|request| request.and_then(|request| self.begin(request))) {
                     Some(Ok(None)) => {}
@@ -381,7 +381,7 @@ fn reply(number: u64, outcome: Result<Reply, Status>) -> StreamReply {
             details: status.details().to_vec(),
         }),
     };
-    StreamReply { number, content: Some(content) }
+    StreamReply { number, content: Some(content), keeps_order: false }
 }
 
 #[cfg(test)]

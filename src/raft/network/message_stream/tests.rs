@@ -159,7 +159,7 @@ async fn what_arrived_after_the_last_begun_request_of_a_stopping_node_was_not_do
     assert!(queue.next().await.is_some() && queue.next().await.is_some(), "both were handed over");
     let (reply_with, replies) = mpsc::channel(2);
     tokio::spawn(stream.receive(ReceiverStream::new(replies), CancellationToken::new()));
-    reply_with.send(Ok(StreamReply { number: 1, content: Some(Content::Stopping(true)) })).await.unwrap();
+    reply_with.send(Ok(StreamReply { number: 1, content: Some(Content::Stopping(true)), keeps_order: false })).await.unwrap();
     assert!(matches!(ignored.await, Err(CallError::NotSent { .. })));
     reply_with.send(Ok(reply(1, Ok(Reply::default())))).await.unwrap();
     assert_eq!(begun.await, Ok(Reply::default()));
@@ -178,7 +178,7 @@ async fn a_stopping_node_ignores_requests_but_not_that_a_caller_gives_up() {
     let mut replies = pin!(replies(first, ReceiverStream::new(requests), stop.clone(), answer).unwrap());
     stop.cancel();
     let told = replies.next().await.unwrap().unwrap();
-    assert_eq!(told, StreamReply { number: 1, content: Some(Content::Stopping(true)) });
+    assert_eq!(told, StreamReply { number: 1, content: Some(Content::Stopping(true)), keeps_order: false });
     arrive.send(Ok(StreamRequest { number: 2, message: Some(message(b"2")) })).await.unwrap();
     arrive.send(Ok(StreamRequest { number: 1, message: None })).await.unwrap();
     let end = tokio::time::timeout(Duration::from_secs(10), replies.next()).await;
