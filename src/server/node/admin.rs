@@ -458,6 +458,7 @@ fn cluster_status(status: ReplicaStatus, state_age: Option<Duration>) -> Cluster
         feature_level: Some(status.settings.level),
         highest_level: status.supported.highest,
         home_region: status.settings.home_region.clone(),
+        local_reads: None,
         confirmed: status.confirmed,
         warnings: status.warnings,
         last_hour: Vec::new(),
