@@ -109,6 +109,8 @@ pub struct LocalReadStatus {
     pub regions: BTreeSet<PlaceName>,
     /// The rest of this node's lease, if it can use one.
     pub lease: Option<Duration>,
+    /// For how long it has been without a lease, if it should have one.
+    pub lease_missing: Option<Duration>,
     /// The last index that every possible holder has applied.
     pub stable: Revision,
     /// Linearizable reads under its lease, since the node started.

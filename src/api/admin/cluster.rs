@@ -336,6 +336,7 @@ fn from_local_reads(status: LocalReadStatus) -> wire::LocalReads {
     wire::LocalReads {
         regions: status.regions.into_iter().map(String::from).collect(),
         lease_ms: status.lease.map(millis),
+        lease_missing_ms: status.lease_missing.map(millis),
         stable_index: status.stable.index(),
         reads_by_lease: status.reads_by_lease,
         reads_by_read_index: status.reads_by_read_index,
@@ -420,6 +421,7 @@ mod tests {
             local_reads: Some(LocalReadStatus {
                 regions: PlaceName::new("west").into_iter().collect(),
                 lease: Some(Duration::from_millis(27)),
+                lease_missing: Some(Duration::from_millis(33)),
                 stable: Revision::new(28),
                 reads_by_lease: 29,
                 reads_by_read_index: 30,
@@ -450,6 +452,7 @@ mod tests {
         let local_reads = wire::LocalReads {
             regions: vec!["west".to_owned()],
             lease_ms: Some(27),
+            lease_missing_ms: Some(33),
             stable_index: 28,
             reads_by_lease: 29,
             reads_by_read_index: 30,
