@@ -29,14 +29,12 @@ pub enum Mutant {
     AppendsOutOfTurn,
     /// Heartbeats, and the confirmation of a leader, wait for the fsyncs of the voters.
     ConfirmWaitsForDisk,
-    /// A leader is confirmed by any reply that arrives during the round, also by one to an earlier message.
+    /// A leader is confirmed by openraft, for which the reply to an earlier append may count.
     LateReplyConfirms,
     /// A read is answered by a round that began before it.
     ReadJoinsEarlierRound,
     /// A voter that asks for a read index counts for the leader, whatever vote it holds.
     AnyAskerCounts,
-    /// The vote of a voter that asks for a read index also counts for the reads of other nodes.
-    AskerCountsForAll,
     /// A node follows every jump of its wall clock at once.
     FollowClockJump,
     /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
@@ -117,6 +115,8 @@ pub enum Mutant {
     SchemaChangeUnnoticed,
     /// A rule of the revocation barrier is off; [`Rule`](quorate_core::enforcement::SafetyRule) has the rules' names.
     BarrierRule,
+    /// A rule of read leases is off; [`ReadLeaseRule`](quorate_core::enforcement::ReadLeaseRule) has the rules' names.
+    ReadLeaseRule,
 }
 
 #[cfg(feature = "testing")]
@@ -177,7 +177,6 @@ impl Mutant {
             "late-reply-confirms" => Self::LateReplyConfirms,
             "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
             "any-asker-counts" => Self::AnyAskerCounts,
-            "asker-counts-for-all" => Self::AskerCountsForAll,
             "follow-clock-jump" => Self::FollowClockJump,
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
             "repair-by-one-clock" => Self::RepairByOneClock,
@@ -219,6 +218,9 @@ impl Mutant {
             "schema-change-unnoticed" => Self::SchemaChangeUnnoticed,
             name if quorate_core::enforcement::SafetyRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
                 Self::BarrierRule
+            }
+            name if quorate_core::enforcement::ReadLeaseRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
+                Self::ReadLeaseRule
             }
             // With an unknown bug, a test would pass for the wrong reason.
             _ => panic!("QUORATE_MUTANT={name}: unknown mutant"),
