@@ -353,6 +353,8 @@ pub enum MetaKey {
     Sources,
     /// The enforcement points that no write waits for, as the Raft layer encodes them.
     UnawaitedPoints,
+    /// The regions with local reads and the holders of read leases, as the Raft layer encodes them.
+    ReadLeases,
 }
 
 /// A durable state that one writer extends and many readers see.

@@ -139,6 +139,7 @@ pub(super) fn meta_record(key: MetaKey) -> MetaRecord {
         MetaKey::Sources => MetaRecord::Sources,
         MetaKey::Points => MetaRecord::Points,
         MetaKey::UnawaitedPoints => MetaRecord::UnawaitedPoints,
+        MetaKey::ReadLeases => MetaRecord::ReadLeases,
     }
 }
 

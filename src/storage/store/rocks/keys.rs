@@ -65,6 +65,7 @@ pub(super) enum MetaRecord {
     Sources = 12,
     UnawaitedPoints = 13,
     WriteTimes = 14,
+    ReadLeases = 15,
 }
 
 impl MetaRecord {

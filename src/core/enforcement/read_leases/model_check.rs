@@ -1,0 +1,1 @@
+//! Searches every state of read leases in small worlds.

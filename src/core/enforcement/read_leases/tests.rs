@@ -1,0 +1,1 @@
+//! The times and bounds of read leases.
