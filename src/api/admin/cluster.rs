@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
-use quorate_core::model::{Error, ErrorCode, PlaceName, Revision};
+use quorate_core::model::{Error, ErrorCode, PlaceName, Revision, limits};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_runtime::telemetry::{Latency, Sample};
 use quorate_service::{
@@ -27,9 +27,6 @@ use crate::to_status;
 
 /// The maximum number of peers in a join request.
 const MAX_PEERS: usize = 100;
-
-/// The maximum number of regions with local reads.
-const MAX_REGIONS: usize = 100;
 
 /// Default time limit for a change to the members.
 const CHANGE: Duration = Duration::from_secs(30);
@@ -241,8 +238,9 @@ fn place_text(place: Option<PlaceName>) -> String {
 }
 
 fn to_regions(names: &[String]) -> Result<BTreeSet<PlaceName>, Error> {
-    if names.len() > MAX_REGIONS {
-        return Err(Error::new(ErrorCode::InvalidArgument, format!("name at most {MAX_REGIONS} regions")));
+    if names.len() > limits::LOCAL_READ_REGIONS {
+        let message = format!("name at most {} regions", limits::LOCAL_READ_REGIONS);
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
     names.iter().map(|name| PlaceName::new(name.as_str()).map_err(Error::from)).collect()
 }
@@ -479,7 +477,7 @@ mod tests {
     fn regions_are_valid_names_and_each_counts_once() {
         let regions = |names: &[&str]| to_regions(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
         assert_eq!(regions(&["west", "east", "west"]).map(|regions| regions.len()).ok(), Some(2));
-        for bad in [&[""][..], &["west", "far east"], &["west"; MAX_REGIONS + 1]] {
+        for bad in [&[""][..], &["west", "far east"], &["west"; limits::LOCAL_READ_REGIONS + 1]] {
             assert!(regions(bad).is_err(), "{bad:?}");
         }
     }
