@@ -568,7 +568,7 @@ fn proposal_messages(golden: &mut Golden) {
     let revision = Revision::new(5);
     golden.message("propose_request", &(7_u128, Arc::new(CommandBody::AdvanceWatermark { oldest: revision })));
     golden.message("read_index_request", &());
-    golden.message("read_index_request_of_voter", &Vote::new_committed(3, 2));
+    golden.record("read_index_request_of_voter", &Vote::new_committed(3, 2));
     golden.message("read_index_replies", &[Ok(revision), Err(Rejection::NotConfirmed("why".into()))]);
     let errors = [
         ProposeError::NotProposed("why".into()),
