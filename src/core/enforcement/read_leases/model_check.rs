@@ -4,7 +4,7 @@
 //! Of the log, only what is before the write and what is not counts, so there are two indexes. Clocks stay at one value, and a
 //! tick moves all recorded times back instead; a lease lasts for one tick by the holder's slow clock, and ends within it by
 //! the leader's fast one, but for the margin. So there are finitely many states, and the search covers runs of any length.
-//! A message that is lost is a step that is not taken. Answers are no steps: the write is shown as soon as any node may show it,
+//! A message that is lost is a step that is not taken. Answers are no steps: the write is shown as soon as any node may,
 //! which is the worst case. Nor is an announcement of the stable index: what it lets another node show, its sender has shown.
 
 use std::time::Duration;
