@@ -54,6 +54,11 @@ impl ReadLeases {
             state.leases.follow(term, table.registered().map(|(holder, _)| holder), now);
             state.table = table;
         }
+        // What this process held before it led delays no write, even until its release is committed.
+        let GrantorState { leases, table, .. } = &mut *state;
+        for (own, _) in table.registered().filter(|(_, holder)| holder.process == self.node.peers.process()) {
+            leases.report(own.instance, applied.index());
+        }
         state.history.record(applied, now);
         let result = with(&mut state, now);
         self.node.stable.raise(Revision::new(state.leases.stable(applied.index())));

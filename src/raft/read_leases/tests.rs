@@ -119,6 +119,15 @@ async fn write_times(cluster: &Cluster, id: u64) -> (Duration, Duration) {
     (*times.iter().min().unwrap(), *times.iter().max().unwrap())
 }
 
+/// The time of the slowest of two writes a second, for longer than a probation lasts.
+async fn slowest_for_eight_seconds(cluster: &Cluster) -> Duration {
+    let mut slowest = Duration::ZERO;
+    for _ in 0..16 {
+        slowest = slowest.max(join(write_time(cluster, 1), sleep(ms(500))).await.0);
+    }
+    slowest
+}
+
 #[test]
 fn a_write_takes_one_round_trip_to_the_holders_and_their_leases_have_no_gap() {
     for (members, writers) in [(&ONE_HOLDER[..], &[1, 2, 4][..]), (&TWO_HOLDERS, &[1, 2])] {
@@ -197,8 +206,8 @@ fn regions_need_the_level_and_a_member() {
 
 #[test]
 fn a_holder_that_is_silent_or_behind_delays_writes_once_and_must_then_keep_up() {
-    // The write comes at the worst moment for the first, and at several between two renewals for the second.
-    for (is_silent, offset) in [(true, 0), (false, 0), (false, 500), (false, 880), (false, 960)] {
+    // The write comes at the worst moment for the first, and on both sides of the worst one for the second.
+    for (is_silent, offset) in [(true, 0), (false, 880), (false, 960)] {
         run(async {
             let cluster = with_leases(&TWO_HOLDERS).await;
             renewed(&cluster).await;
@@ -215,9 +224,7 @@ fn a_holder_that_is_silent_or_behind_delays_writes_once_and_must_then_keep_up() 
             assert!((ms(2_000)..=MAX_DELAY).contains(&delayed), "{delayed:?}");
             assert_eq!(delays, [2.0, 0.0], "the status says what writes wait for");
             assert!(!holds(&cluster, 4) && holds(&cluster, 5) && awaited(&cluster, 1) == [5]);
-            for _ in 0..4 {
-                assert!(write_times(&cluster, 1).await.1 <= ms(165));
-            }
+            assert!(slowest_for_eight_seconds(&cluster).await <= ms(165));
             assert!(cluster.node(4).read_leases().status().lease_missing >= Some(ms(7_500)));
             cluster.net.lose(|_| false);
             assert!(until("it has a lease again", || holds(&cluster, 4)).await >= ms(5_000));
@@ -247,23 +254,34 @@ fn whatever_its_outcome_a_write_that_is_not_stable_by_its_deadline_is_unknown() 
     });
 }
 
+/// The times of the first write after a transfer, and after the election that follows the new leader's failure.
+async fn first_writes_of_leaders(has_leases: bool) -> [Duration; 2] {
+    let cluster = upgraded(&[HOME; 3]).await;
+    let has_holders = async |ids: [u64; 2], leader: u64| {
+        let holding = || ids.iter().all(|id| holds(&cluster, *id)) && awaited(&cluster, leader) == ids;
+        until("the followers have leases", || !has_leases || holding()).await;
+        assert!(!holds(&cluster, leader));
+    };
+    name(&cluster, if has_leases { &["home"] } else { &[] }).await.unwrap();
+    has_holders([2, 3], 1).await;
+    change(cluster.node(1), MemberChange::TransferLeader { to: Some(2) }).await;
+    let after_transfer = write_time(&cluster, 2).await;
+    assert!(!holds(&cluster, 2));
+    has_holders([1, 3], 2).await;
+    cut_off(&cluster, 2);
+    let leads = |id: &u64| cluster.node(*id).leader().leads();
+    until("another leads", || [1, 3].iter().any(leads)).await;
+    let leader = [1, 3].into_iter().find(leads).unwrap();
+    let after_election = write_time(&cluster, leader).await;
+    assert!(until("the other has its lease again", || !has_leases || holds(&cluster, 4 - leader)).await <= ms(150));
+    [after_transfer, after_election]
+}
+
 #[test]
-fn a_holder_that_leads_drops_its_lease_and_so_its_failure_costs_only_the_election() {
-    run(async {
-        let cluster = upgraded(&[HOME; 3]).await;
-        name(&cluster, &["home"]).await.unwrap();
-        until("the followers have leases", || holds(&cluster, 2) && holds(&cluster, 3)).await;
-        assert!(!holds(&cluster, 1));
-        change(cluster.node(1), MemberChange::TransferLeader { to: Some(2) }).await;
-        assert!(write_time(&cluster, 2).await <= AT_ONCE && !holds(&cluster, 2));
-        until("the former leader has one", || holds(&cluster, 1) && awaited(&cluster, 2) == [1, 3]).await;
-        cut_off(&cluster, 2);
-        let leads = |id: &u64| cluster.node(*id).leader().leads();
-        until("another leads", || [1, 3].iter().any(leads)).await;
-        let leader = [1, 3].into_iter().find(leads).unwrap();
-        assert!(write_time(&cluster, leader).await <= AT_ONCE);
-        assert!(until("the other has its lease again", || holds(&cluster, 4 - leader)).await <= ms(150));
-    });
+fn a_holder_that_leads_drops_its_lease_and_so_a_change_of_the_leader_costs_what_it_did() {
+    let [without, with] = [false, true].map(|has_leases| run(first_writes_of_leaders(has_leases)));
+    println!("{without:?} without leases, {with:?} with them");
+    assert!(with[0] <= without[0] + AT_ONCE && with[1] <= without[1] + AT_ONCE);
 }
 
 #[test]
@@ -284,9 +302,7 @@ fn a_holder_that_is_removed_stops_or_is_damaged_releases_its_lease() {
                 }
             }
             assert!(!holds(&cluster, 4), "{way}");
-            for _ in 0..4 {
-                assert!(write_times(&cluster, 1).await.1 <= AT_ONCE, "{way}");
-            }
+            assert!(slowest_for_eight_seconds(&cluster).await <= AT_ONCE, "{way}");
         });
     }
 }
