@@ -95,10 +95,12 @@ impl ReadLeases {
             state.caught_up_in = state.caught_up_in.max(Some(term));
             let due = state.history.older_than(MAX_LAG, now);
             let is_confirmed = state.leases.term() == term;
-            state.leases.grant(instance, arrived, is_confirmed, due.index())
+            // The registration may have been committed during the round. Entries before it are stable without this holder.
+            let registered_at = state.table.holders.get(&instance).map_or(floor, |holder| holder.registered_at);
+            state.leases.grant(instance, arrived, is_confirmed, due.index()).map(|()| floor.max(registered_at))
         })?;
         Some(match granted {
-            Ok(()) => RenewalAnswer::Granted { floor },
+            Ok(floor) => RenewalAnswer::Granted { floor },
             Err(LeaseRefusal::NotConfirmed | LeaseRefusal::Behind) => RenewalAnswer::NotNow,
             Err(LeaseRefusal::Fenced) => RenewalAnswer::Fenced,
         })
