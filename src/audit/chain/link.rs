@@ -8,6 +8,7 @@
 //! and `previous` ties it to the one before.
 
 use std::fmt;
+use std::io::Write as _;
 use std::ops::Not;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -30,17 +31,9 @@ pub struct LineHash(u128);
 
 macro_rules! hexadecimal {
     ($name:ident, $number:ty) => {
-        impl $name {
-            /// Each line has three such numbers, and `write!` takes several times as long for them.
-            fn digits(self) -> [u8; 2 * size_of::<$number>()] {
-                let bytes = self.0.to_be_bytes();
-                std::array::from_fn(|at| b"0123456789abcdef"[usize::from((bytes[at / 2] >> (4 - at % 2 * 4)) & 15)])
-            }
-        }
-
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(std::str::from_utf8(&self.digits()).map_err(|_| fmt::Error)?)
+                write!(f, "{:0digits$x}", self.0, digits = 2 * size_of::<$number>())
             }
         }
 
@@ -166,9 +159,7 @@ impl Chain {
             serde_json::to_writer(&mut *sealed, &self.next).expect("a link is plain data");
             sealed.pop();
             let hash = LineHash::of(&sealed[start..]);
-            for part in [HASH_FIELD.as_bytes(), &hash.digits(), LINE_END.as_bytes(), b"\n"] {
-                sealed.extend_from_slice(part);
-            }
+            writeln!(sealed, "{HASH_FIELD}{hash}{LINE_END}").expect("a vector takes all bytes");
             *self = Self::after(&Link { hash, ..self.next });
         }
     }
