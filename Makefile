@@ -314,10 +314,10 @@ tokens: packages-bench
 	cargo build --locked --release
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/tokens.py "$(CARGO_TARGET_DIR)/release/quorate"
 
-## trail: what a write costs with the trail of changes, beside one without
+## trail: what a write costs with the trail of changes, beside one without; TRAIL=--together loads both at once
 trail: packages-bench
 	cargo build --locked --release
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/trail.py "$(CARGO_TARGET_DIR)/release/quorate"
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/trail.py "$(CARGO_TARGET_DIR)/release/quorate" $(TRAIL)
 
 ## growth: how import, export, backup, restart and deletion grow from a million relationships to ten, and what others notice;
 ## writes its table

@@ -4,7 +4,10 @@ every node, get the same load in turns. The cost is the processor time of all th
 The program exits with 1 if a write with the trail costs over 1.1 times as much, or if a trail has fallen behind. It takes about five
 minutes: single rounds differ by more than the trail costs, so a verdict needs many.
 
-Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1]. Standard library only.
+With `--together`, both get their load at the same time. The machine's noise then hits both alike, but so does what the copying takes
+from the processors' caches.
+
+Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1] [--together]. Standard library only.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from expiring import Voters
@@ -58,6 +62,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=45)
     parser.add_argument("--clients", type=int, default=32)
     parser.add_argument("--items", type=int, default=1, help="relationships in a write")
+    parser.add_argument("--together", action="store_true", help="load both clusters at the same time")
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
@@ -73,8 +78,9 @@ def main() -> int:
             rounds = []
             for number in range(arguments.rounds):
                 # Each goes first in every other round.
-                levels = {at: measure(clusters[at], arguments) for at in (number % 2, 1 - number % 2)}
-                rounds.append((levels[0], levels[1]))
+                with ThreadPoolExecutor(2 if arguments.together else 1) as pool:
+                    levels = {at: pool.submit(measure, clusters[at], arguments) for at in (number % 2, 1 - number % 2)}
+                rounds.append((levels[0].result(), levels[1].result()))
             figures = [clusters[1].figures(number) for number in clusters[1].numbers]
         finally:
             for cluster in clusters:
