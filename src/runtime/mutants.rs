@@ -65,6 +65,10 @@ pub enum Mutant {
     ForeignStore,
     /// During the rollout of a schema version, each client gets the version meant for the others.
     WrongVersion,
+    /// A model that replaces a certain one is applied even if another came in between.
+    ReplaceAnyModel,
+    /// A schema that replaces a certain version is validated against any other.
+    ReplaceAnySchema,
     /// The graph in memory misses some entries of the log.
     GraphMissesEntry,
     /// An older state of a source's row replaces a newer one.
@@ -170,6 +174,8 @@ impl Mutant {
             "remove-told-twice" => Self::RemoveToldTwice,
             "foreign-store" => Self::ForeignStore,
             "wrong-version" => Self::WrongVersion,
+            "replace-any-model" => Self::ReplaceAnyModel,
+            "replace-any-schema" => Self::ReplaceAnySchema,
             "graph-misses-entry" => Self::GraphMissesEntry,
             "older-rows-win" => Self::OlderRowsWin,
             "deleted-rows-forgotten" => Self::DeletedRowsForgotten,

@@ -17,6 +17,7 @@ use quorate_core::model::{
 use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
 use quorate_raft::{ProposalResult, SchemaRefusal};
+use quorate_runtime::mutants::Mutant;
 pub use reflection::{ComputableQuestion, ReflectionAnswer};
 
 use self::orphans::{SearchBounds, search};
@@ -194,7 +195,7 @@ impl SchemaService {
             // Apply refuses the change unless this view's schema is still in force, so what holds here holds there.
             if let Predecessor::Only(expected) = predecessor {
                 let active = view.metadata().schema()?.map(|stored| stored.id());
-                if active != expected {
+                if active != expected && !Mutant::ReplaceAnySchema.is_on() {
                     return Ok(Precheck::Refused(superseded(expected, active)));
                 }
             }

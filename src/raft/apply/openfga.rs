@@ -1,6 +1,7 @@
 //! Changes to stores whose language has models.
 
 use quorate_core::model::{ModelUlid, Qualifiers, StoreId, TimestampMs, Tuple, TupleUpdate, UpdateKind};
+use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError, metadata_of};
 
 use super::command_context::CommandContext;
@@ -21,7 +22,7 @@ pub(super) fn change<S: StateStore>(
             write_model(batch, context, write)
         }
         OpenfgaChange::ReplaceModel { write, replaces, request: _ } => {
-            match preconditions::schema(batch, write.store, *replaces)? {
+            match preconditions::schema(batch, write.store, *replaces)?.filter(|_| !Mutant::ReplaceAnyModel.is_on()) {
                 Some(refusal) => Ok(Outcome::Refused(refusal)),
                 None => write_model(batch, context, write),
             }
