@@ -1,6 +1,7 @@
 //! The clients: changes, repeated while their outcome is unknown, and checks in every mode on any node. Their requests
 //! and answers are the history by which the invariants are checked.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +53,8 @@ pub struct Board {
     pub history: Vec<Op>,
     pub watched: Vec<Watched>,
     pub suspensions: Vec<EnforcedSuspension>,
+    /// The changes that name the version which they replace, each with the index that wrote it.
+    pub predecessors: BTreeMap<u64, Option<u64>>,
     /// Changes with a key that were sent.
     repeatable: Vec<(u64, Ask)>,
     /// Deletions that stopped at their limits, with their cursors.
@@ -77,10 +80,11 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
 }
 
 /// The request for `ask`.
-fn request_of(store: StoreId, ask: Ask) -> Request {
+fn request_of(store: &StoreRecord, ask: Ask) -> Request {
+    let (store, language) = (store.id, store.language);
     Box::new(move |services| {
         async move {
-            let call = call(store, StalenessBound::None);
+            let call = Call { language, ..call(store, StalenessBound::None) };
             let (zookie, replayed, count, cursor) = match ask {
                 Ask::Write(write) => {
                     let written = services.tuples.write_tuples(call, write).await?;
@@ -88,6 +92,10 @@ fn request_of(store: StoreId, ask: Ask) -> Request {
                 }
                 Ask::Schema(schema) => {
                     let written = services.schemas.write_schema(call, schema).await?;
+                    (written.zookie, written.replayed, None, None)
+                }
+                Ask::Replacement(schema, active) => {
+                    let (written, _) = services.schemas.replace_schema(call, schema, active).await?;
                     (written.zookie, written.replayed, None, None)
                 }
                 Ask::Delete(delete) => {
@@ -155,7 +163,7 @@ impl Clients {
         self.net.tell(|| format!("change {op}: {ask:?}"));
         let node = self.any_node();
         let begun = self.net.moment();
-        let answer = self.ask(node, request_of(self.store.id, ask.clone())).await;
+        let answer = self.ask(node, request_of(&self.store, ask.clone())).await;
         let answered = answer.is_some();
         let outcome = match answer {
             Some(Ok(Answer::Changed { zookie, replayed, count, cursor })) => {
@@ -208,17 +216,22 @@ impl Clients {
         }
     }
 
-    /// Makes a change. If it has a key, mostly repeats it while its outcome is unknown.
-    async fn change(&self) {
-        let (op, ask) = self.next_change();
+    /// Sends a change. If it has a key, mostly repeats it while its outcome is unknown.
+    pub async fn send_and_repeat(&self, op: u64, ask: &Ask) {
         for _ in 0..4 {
-            let outcome = self.send(op, &ask).await;
+            let outcome = self.send(op, ask).await;
             let again = ask.key().is_some() && self.net.random(|rng| rng.random_bool(0.8));
             if outcome.err() != Some(ErrorCode::OutcomeUnknown) || !again {
                 break;
             }
             self.net.count("repeated at once", 1);
         }
+    }
+
+    /// Makes a change, and keeps it to be repeated later if it has a key.
+    async fn change(&self) {
+        let (op, ask) = self.next_change();
+        self.send_and_repeat(op, &ask).await;
         if ask.key().is_some() {
             let mut board = self.board.lock();
             if board.repeatable.iter().any(|(known, _)| *known == op) {

@@ -23,6 +23,7 @@ mod net;
 mod node;
 mod observer;
 mod renewals;
+mod replacements;
 mod rollouts;
 mod run;
 mod schema_versions;

@@ -8,7 +8,7 @@ use quorate::model::{
 };
 use quorate::raft::simulation::LoggedEntry;
 use quorate::raft::{
-    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, PrescanResult,
+    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, OpenfgaChange, PrescanResult,
     PrescannedChange, TupleChange, WriteSchema, WriteTuples,
 };
 
@@ -159,6 +159,9 @@ impl Model {
                     state.schema = Some(Revision::new(entry.index));
                     model.active_schemas.enforce(entry.index, write.text.contains(WITHOUT_BANNED));
                     effect.changes = vec![(true, SCHEMA.to_owned())];
+                }
+                if matches!(&*command.body, CommandBody::Modelled(_)) {
+                    state.schema = Some(Revision::new(entry.index));
                 }
             }
             model.effects.push(effect);
@@ -312,6 +315,7 @@ impl State {
                 let done = self.allows_schema(write);
                 Some(CommandResult { op, done, count: None, updates: Vec::new() })
             }
+            CommandBody::Modelled(change) => self.decide_model(change),
             CommandBody::RemoveExpired(remove) => {
                 let is_over = |key: &&TupleKey| self.tuples.get(*key).is_some_and(|it| is_over(it, remove.until));
                 let updates: Vec<_> = remove.keys.iter().filter(is_over).cloned().map(delete_of).collect();
@@ -339,11 +343,25 @@ impl State {
             | CommandBody::ChangePoints(_)
             | CommandBody::Ingest(_)
             | CommandBody::ChangeSource(_)
-            | CommandBody::Modelled(_)
             | CommandBody::Authored(_)
             | CommandBody::GuardedUndo(_)
             | CommandBody::UndoTuples(_) => None,
         }
+    }
+
+    /// The result of the write of a model. The clients change nothing else in a store of models.
+    fn decide_model(&self, change: &OpenfgaChange) -> Option<CommandResult> {
+        let (write, done) = match change {
+            OpenfgaChange::WriteModel(write) | OpenfgaChange::WriteModelOnce { write, .. } => (write, true),
+            OpenfgaChange::ReplaceModel { write, replaces, .. } => {
+                (write, *replaces == self.versions.validating_schema(self.schema))
+            }
+            OpenfgaChange::CreateStore { .. }
+            | OpenfgaChange::WriteTuples(_)
+            | OpenfgaChange::WriteDated { .. }
+            | OpenfgaChange::WriteAssertions { .. } => return None,
+        };
+        Some(CommandResult { op: op_of(&write.text), done, count: None, updates: Vec::new() })
     }
 
     /// The result of a change that was checked before. A step goes no further than that verdict did.

@@ -7,7 +7,7 @@ use crate::seeds::Processes;
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
-const MUTANTS: [(&str, &str); 18] = [
+const MUTANTS: [(&str, &str); 20] = [
     ("fence-in-memory", "lost entries fence a node"),
     ("copies-take-part", "a member is one process"),
     ("remove-early", "nothing too early"),
@@ -20,6 +20,8 @@ const MUTANTS: [(&str, &str); 18] = [
     ("no-quorum", "no new enemy"),
     ("foreign-store", "stores apart"),
     ("wrong-version", "no new enemy"),
+    ("replace-any-model", "only the named is replaced"),
+    ("replace-any-schema", "only the named is replaced"),
     ("graph-misses-entry", "no new enemy"),
     ("point-confirms-early", "revocation barrier"),
     ("older-rows-win", "rows of a source"),

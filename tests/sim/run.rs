@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::model::ErrorCode;
+use quorate::model::{ErrorCode, Language};
 use quorate::raft::{Replica, Role};
 use rand::RngExt;
 use tokio::runtime::Runtime;
@@ -173,6 +173,10 @@ impl World {
             self.clients.spawn(clients.clone().work_elsewhere(name, ends, changes, Arc::clone(&stores)));
         }
         self.clients.spawn(clients.clone().renew_elsewhere(Arc::clone(&stores)));
+        let replaced = Arc::new(Mutex::new(Vec::new()));
+        for (name, language) in [("schemas", Language::Spicedb), ("models", Language::Openfga)] {
+            self.clients.spawn(clients.clone().replace_elsewhere(name, language, Arc::clone(&replaced)));
+        }
         self.clients.spawn(clients.clone().roll_out());
         self.clients.spawn(clients.clone().bring_rows());
         self.clients.spawn(clients.clone().suspend_some());
@@ -203,6 +207,7 @@ impl World {
             return self.stuck(&format!("watchers were told up to {:?}, not {last}", told()));
         }
         self.verify(&stores);
+        replaced.lock().iter().for_each(Clients::verify_replacements);
         if self.net.random(|rng| rng.random_bool(0.25)) {
             self.slow_down_disks(clients);
         } else if self.net.random(|rng| rng.random_bool(0.4)) {

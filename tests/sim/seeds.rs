@@ -50,13 +50,15 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Counters that must not be 0 after many runs, or the runs prove nothing.
-const NEEDED: [&str; 37] = [
+const NEEDED: [&str; 40] = [
     "answers of points",
     "answers that hang on time",
+    "appends that overlapped",
     "bounded answers of learners",
     "bounded reads refused",
     "copies",
     "members replaced",
+    "models replaced",
     "old images",
     "prescanned changes",
     "checks ahead of a rollout",
@@ -75,7 +77,9 @@ const NEEDED: [&str; 37] = [
     "repairs of the time",
     "repeated at once",
     "repetitions acknowledged",
+    "replacements that came second",
     "schemas",
+    "schemas replaced",
     "snapshots delegated",
     "snapshots sent",
     "states refused for a suspension",

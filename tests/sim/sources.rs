@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate::model::{
-    Error, ErrorCode, RelationName, RowName, RowVersion, SourceName, Tuple, TupleKey, TypeName, TypeRelation,
+    Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceName, Tuple, TupleKey, TypeName, TypeRelation,
 };
 use quorate::service::{
     Call, Consistency, Ingest, IngestResult, OpenRequest, OpenResult, Phase, ReadTuples, RowChange, RowUpdate,
@@ -72,7 +72,7 @@ impl Clients {
     /// Starts connectors that send a source to a store in which nobody else writes relationships.
     pub async fn bring_rows(self) {
         self.common.lock().running += 1;
-        if let Some(store) = self.create("rows").await {
+        if let Some(store) = self.create("rows", Language::Spicedb).await {
             let clients = Self { store, board: Arc::default(), ..self.clone() };
             clients.begin().await;
             let lines = Lines::default();

@@ -48,7 +48,7 @@ impl Clients {
     /// The clients of a new store, which has watchers and a schema, and is added to `others`. `None` if the run ends
     /// before the cluster supports stores.
     pub async fn open(&self, name: &str, others: &Mutex<Vec<Self>>) -> Option<Self> {
-        let store = self.create(name).await?;
+        let store = self.create(name, Language::Spicedb).await?;
         let clients = Self { store, board: Arc::default(), ..self.clone() };
         others.lock().push(clients.clone());
         let first = clients.begin().await;
@@ -59,7 +59,7 @@ impl Clients {
     }
 
     /// Creates a store. `None` if the run ends before the cluster supports stores.
-    pub async fn create(&self, name: &str) -> Option<StoreRecord> {
+    pub async fn create(&self, name: &str, language: Language) -> Option<StoreRecord> {
         let name = StoreName::new(name).expect("valid");
         while !self.common.lock().stop {
             let name = name.clone();
@@ -67,7 +67,7 @@ impl Clients {
             let request: Request = Box::new(move |services| {
                 async move {
                     let call = call(StoreId::DEFAULT, StalenessBound::None);
-                    let store = match services.stores.create_store(call, name, Language::Spicedb).await {
+                    let store = match services.stores.create_store(call, name, language).await {
                         Ok(created) => created.store,
                         // An attempt without an answer has created it.
                         Err(error) if error.code == ErrorCode::StoreExists => {

@@ -2,9 +2,9 @@
 
 use quorate::caveat::CaveatContext;
 use quorate::model::{
-    CaveatUse, IdempotencyKey, ObjectId, ObjectRef, Precondition, PreconditionKind, Qualifiers, RelationName,
-    SubjectFilter, SubjectRef, SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName,
-    UpdateKind,
+    CaveatUse, IdempotencyKey, Language, ObjectId, ObjectRef, Precondition, PreconditionKind, Qualifiers, RelationName,
+    SchemaVersionId, SubjectFilter, SubjectRef, SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleKey,
+    TupleUpdate, TypeName, UpdateKind,
 };
 use quorate::service::{CheckItem, DeleteTuples, WriteSchema, WriteTuples};
 use rand::RngExt;
@@ -29,6 +29,8 @@ pub enum Ask {
     Write(WriteTuples),
     Delete(Box<DeleteTuples>),
     Schema(WriteSchema),
+    /// A schema or model in place of this version, or as the first.
+    Replacement(WriteSchema, Option<SchemaVersionId>),
 }
 
 impl Ask {
@@ -36,7 +38,7 @@ impl Ask {
         match self {
             Self::Write(write) => write.key.as_ref(),
             Self::Delete(delete) => delete.key.as_ref(),
-            Self::Schema(schema) => schema.key.as_ref(),
+            Self::Schema(schema) | Self::Replacement(schema, _) => schema.key.as_ref(),
         }
     }
 
@@ -44,7 +46,7 @@ impl Ask {
         match &mut self {
             Self::Write(write) => write.key = key,
             Self::Delete(delete) => delete.key = key,
-            Self::Schema(schema) => schema.key = key,
+            Self::Schema(schema) | Self::Replacement(schema, _) => schema.key = key,
         }
         self
     }
@@ -85,10 +87,12 @@ fn key(document: u32, relation: &str, user: u32) -> TupleKey {
     }
 }
 
-/// The number of a change, from its metadata or from the last line of its schema.
+/// The number of a change, from its metadata, the last line of its schema, or the type of its stored model.
 pub fn op_of(text: &str) -> Option<u64> {
     let number = text.strip_prefix("{\"op\":").and_then(|rest| rest.strip_suffix('}'));
-    number.or_else(|| text.rsplit_once("// op ").map(|(_, number)| number))?.parse().ok()
+    let of_schema = || Some(text.rsplit_once("// op ")?.1);
+    let of_model = || Some(text.split_once("\"op_")?.1.split_once('"')?.0);
+    number.or_else(of_schema).or_else(of_model)?.parse().ok()
 }
 
 fn mark(op: u64) -> String {
@@ -109,6 +113,15 @@ pub fn schema(number: usize, op: u64) -> Ask {
 /// Any of the schemas.
 pub fn any_schema(rng: &mut StdRng, op: u64) -> Ask {
     schema(rng.random_range(0..SCHEMAS.len()), op)
+}
+
+/// A text in `language` that differs from all others by its number.
+pub fn numbered_schema(rng: &mut StdRng, op: u64, language: Language) -> WriteSchema {
+    let text = match language {
+        Language::Spicedb => format!("definition user {{}}\n// op {op}"),
+        Language::Openfga => format!("model\n  schema 1.1\ntype op_{op}\n"),
+    };
+    WriteSchema { text, key: any_name(rng, op) }
 }
 
 /// Any change with the number `op`, at about the cluster's `time`.

@@ -10,6 +10,7 @@ pub mod log_matching;
 pub mod monotonic_zookies;
 pub mod no_new_enemy;
 pub mod one_process;
+pub mod predecessors;
 pub mod staleness;
 pub mod store_isolation;
 pub mod suspended_stay_out;
