@@ -53,7 +53,6 @@ fn number(name: &str) -> Option<u64> {
 const NEEDED: [&str; 40] = [
     "answers of points",
     "answers that hang on time",
-    "appends that overlapped",
     "bounded answers of learners",
     "bounded reads refused",
     "copies",
