@@ -258,7 +258,11 @@ impl Constants {
                 let several =
                     [2, 3, elements.len()].into_iter().filter(|_| is_flat).filter_map(|it| elements.get(..it));
                 let single = elements.iter().take(MAX_CONSTANTS).map(|it| json!([it]));
-                single.chain([json!([])]).chain(several.map(Json::from)).collect()
+                // Two roles without a third, whichever they are.
+                let places = (0..elements.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
+                let pairs = places.filter(|_| is_flat).take(MAX_CANDIDATES);
+                let pairs = pairs.map(|(first, second)| json!([elements[first], elements[second]]));
+                single.chain([json!([])]).chain(several.map(Json::from)).chain(pairs).collect()
             }
             ParameterType::Map(value) => {
                 let is_flat = !matches!(**value, ParameterType::List(_) | ParameterType::Map(_));
@@ -316,6 +320,7 @@ mod tests {
             "(now timestamp, granted timestamp, lasts duration) { now < granted + lasts }",
             r#"(now timestamp) { now > timestamp("2040-01-01T00:00:00Z") }"#,
             "(day string, days list<string>) { day in days }",
+            r#"(roles list<string>) { !("admin" in roles) && "buyer" in roles && "picker" in roles }"#,
             r#"(claims map<any>) { claims.role == "admin" }"#,
             "(has map<any>, needs map<any>) { needs.isSubtreeOf(has) }",
             "(amount double) { amount < -2.5 }",
