@@ -162,7 +162,10 @@ mod tests {
             of_view(text, ["nil", "above(level, 7) & above(subject.rank, level) & above(context.hour, 20)"])[0],
             r#"user:ann on document:d: document:d#level@int:8 user:ann#rank@int:1000 with {"hour":21}"#
         );
-        assert_eq!(of_view(text, ["above(level, 3)", "above(level, 4)"])[0], "NoExample { objects_per_type: 4 }");
+        assert_eq!(
+            of_view(text, ["above(level, 3)", "above(level, 4)"])[0],
+            "NoExample { objects_per_type: 4, lacks_values: true }"
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::formula::Formula;
 use crate::question::{Prover, Question};
 use crate::subjects::{Tier, is_person};
 use crate::translation::Reading;
-use crate::vocabulary::Atom;
+use crate::vocabulary::{Atom, Vocabulary};
 
 /// A part of a permission that is probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub enum FindingKind {
         target: RelationName,
         /// The type that it leads to.
         subject_type: TypeName,
+        /// Whether wildcards alone decide the target, and no call.
+        by_wildcard: bool,
     },
 }
 
@@ -117,6 +119,28 @@ fn plain_subjects(schema: &Schema) -> BTreeSet<&TypeName> {
     plain
 }
 
+/// The types whose wildcard some relation accepts.
+fn wildcard_types(schema: &Schema) -> BTreeSet<&TypeName> {
+    let members = schema.definitions.values().flat_map(|it| it.members.keys().map(move |name| (&it.name, name)));
+    let subjects = members.flat_map(|(object_type, name)| accepted(schema, object_type, name));
+    subjects.filter(|it| matches!(it, AllowedSubject::Wildcard(_))).map(AllowedSubject::subject_type).collect()
+}
+
+/// Whether the atom can be true for one object that asks, and false for another of its type.
+fn tells_subjects_apart(atom: &Atom) -> bool {
+    match atom {
+        Atom::IsSubject { relation, .. } => relation.is_none(),
+        Atom::Unknown(attribute) | Atom::Flag(attribute) => attribute.is_of_subject,
+        Atom::Holds { invocation, .. } => invocation.reads(AttributeHolder::Subject),
+        Atom::SubjectHasType { .. } | Atom::Wildcard(_) => false,
+    }
+}
+
+/// Whether the atom is a relationship to all objects of the type.
+fn is_wildcard_of(vocabulary: &Vocabulary, atom: &Atom, object_type: &TypeName) -> bool {
+    matches!(atom, Atom::Wildcard(label) if vocabulary.label(*label).kind.subject.subject_type() == object_type)
+}
+
 struct Inspection<'a> {
     schema: &'a Schema,
     prover: Prover<'a>,
@@ -137,10 +161,12 @@ struct Shortened<'a> {
 impl Inspection<'_> {
     fn run(&mut self) -> Result<(), Exhausted> {
         let schema = self.schema;
-        if schema.outline.uses_attributes {
-            let plain = plain_subjects(schema);
-            rules(schema).try_for_each(|rule| self.inspect_arrows(rule, &plain))?;
+        let mut plain = plain_subjects(schema);
+        if !schema.outline.uses_attributes {
+            let wildcards = wildcard_types(schema);
+            plain.retain(|it| wildcards.contains(it));
         }
+        rules(schema).try_for_each(|rule| self.inspect_arrows(rule, &plain))?;
         let mut alive = Vec::new();
         for rule in rules(schema) {
             if !self.is_dead(rule)? {
@@ -168,11 +194,12 @@ impl Inspection<'_> {
             let Rewrite::Arrow { tupleset, target, .. } = part else { continue };
             let types = accepted(self.schema, rule.0, tupleset).map(AllowedSubject::subject_type);
             for subject_type in types.filter(|it| plain.contains(it)) {
-                if self.ignores_subject(subject_type, target)? {
+                if let Some(by_wildcard) = self.ignores_subject(subject_type, target)? {
                     let kind = FindingKind::ArrowIgnoresSubject {
                         tupleset: tupleset.clone(),
                         target: target.clone(),
                         subject_type: subject_type.clone(),
+                        by_wildcard,
                     };
                     self.report(rule, Some(leaf), kind)?;
                     break;
@@ -182,13 +209,14 @@ impl Inspection<'_> {
         Ok(())
     }
 
-    /// Whether calls decide the member, and nothing that tells one object that asks from another.
-    fn ignores_subject(&mut self, object_type: &TypeName, name: &RelationName) -> Result<bool, Exhausted> {
+    /// `Some` if calls or wildcards decide the member, and nothing that tells one object that asks from another; true if
+    /// wildcards alone do. Only those of its own type count: a role with `relation read: user:*` is meant to ignore who asks.
+    fn ignores_subject(&mut self, object_type: &TypeName, name: &RelationName) -> Result<Option<bool>, Exhausted> {
         let formula = self.prover.term(0, object_type, name).formula;
         let cone = self.prover.system.cone(&self.prover.translation.vocabulary, [formula], &mut self.meter)?;
-        let names_subject =
-            |it: &Atom| matches!(it, Atom::IsSubject { relation: None, .. } | Atom::SubjectHasType { .. });
-        Ok(cone.atoms().any(|it| matches!(it, Atom::Flag(_) | Atom::Holds { .. })) && !cone.atoms().any(names_subject))
+        let has_call = cone.atoms().any(|it| matches!(it, Atom::Flag(_) | Atom::Holds { .. }));
+        let has_wildcard = cone.atoms().any(|it| is_wildcard_of(cone.vocabulary, it, object_type));
+        Ok(((has_call || has_wildcard) && !cone.atoms().any(tells_subjects_apart)).then_some(!has_call))
     }
 
     /// Reports a permission that nobody can have, unless it says so itself, or the core warns of its arrow.
@@ -332,8 +360,8 @@ mod tests {
             let what = match kind {
                 FindingKind::NobodyCanHave => "nobody".to_owned(),
                 FindingKind::OperandNeverMatters(operand) => format!("without {}", operand.to_text(Language::Spicedb)),
-                FindingKind::ArrowIgnoresSubject { tupleset, target, subject_type } => {
-                    format!("{tupleset} to {subject_type}#{target}")
+                FindingKind::ArrowIgnoresSubject { tupleset, target, subject_type, by_wildcard } => {
+                    format!("{tupleset} to {subject_type}#{target}{}", if by_wildcard { ", a wildcard" } else { "" })
                 }
             };
             format!("{object_type}#{permission} {leaf:?}: {what}")
@@ -418,6 +446,26 @@ mod tests {
         assert_eq!(found("chief", with_league), expected);
         assert_eq!(found("chief & self", with_league), [""; 0]);
         assert_eq!(found("subject.chief", with_league), [""; 0]);
+    }
+
+    #[test]
+    fn an_arrow_to_a_wildcard_of_people_ignores_who_asks() {
+        let found = |admin: &str, manage: &str| {
+            let text = format!(
+                "definition user {{ relation admin: {admin} }}\ndefinition role {{ relation manage: user:* }}\n\
+                 definition club {{ relation member: user; relation role: role; relation earlier_role: role; \
+                 permission manage = {manage} }}"
+            );
+            shown(&spicedb::parse(&text).expect("valid"), &Budget::for_warnings())
+        };
+        let expected = ["club#manage Some(0): member to user#admin, a wildcard"];
+        assert_eq!(found("user:*", "member->admin"), expected);
+        assert_eq!(found("user", "member->admin"), [""; 0]);
+        assert_eq!(found("user | user:*", "member->admin"), [""; 0]);
+        assert_eq!(found("user:* | role:*", "member & role->manage"), [""; 0]);
+        let model = "model\n  schema 1.1\ntype user\n  relations\n    define admin: [user:*]\ntype club\n  relations\n    \
+                     define member: [user]\n    define manage: admin from member\n";
+        assert_eq!(shown(&openfga::parse(model).expect("valid"), &Budget::for_warnings()), expected);
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! Judges invariants of one schema, under assumptions about its data.
 
 use quorate_core::model::RelationName;
-use quorate_core::schema::{Implication, Member, Permission, Schema};
+use quorate_core::schema::{Implication, MAX_WARNINGS, Member, Permission, Rewrite, Schema};
 
-use crate::budget::{Budget, Meter};
+use crate::budget::{Budget, Exhausted, Meter};
+use crate::formula::Formula;
 use crate::question::{Prover, Question};
+use crate::subjects::Tier;
+use crate::translation::Reading;
 use crate::verdict::{Reason, Verdict};
 
 /// The verdicts on invariants.
@@ -23,38 +26,107 @@ pub struct Judgement {
 #[must_use]
 pub fn judge(schema: &Schema, invariants: &[Implication], assumptions: &[Implication], budget: &Budget) -> Judgement {
     let mut meter = Meter::new(budget);
-    // The sides become permissions, so that the engine can confirm an example. No language allows a blank in a name.
-    let mut extended = schema.clone();
-    let mut claims = Vec::new();
-    for (number, claim) in assumptions.iter().chain(invariants).enumerate() {
-        let names = [("premise", &claim.premise), ("conclusion", &claim.conclusion)].map(|(role, rewrite)| {
-            let name = RelationName::kept(&format!("{role} {number}")).expect("the name is short");
-            let definition = extended.definitions.get_mut(&claim.object_type);
-            let members = &mut definition.expect("an implication is about a type of its schema").members;
-            members.insert(name.clone(), Member::Permission(Permission::computed(rewrite.clone())));
-            name
-        });
-        claims.push((&claim.object_type, names));
-    }
-    let Ok(mut prover) = Prover::of_schema(&extended, &mut meter) else {
-        let verdicts = vec![Verdict::NotJudged(Reason::OutOfBudget); invariants.len()];
-        return Judgement { verdicts, steps: meter.spent };
+    let extended = with_sides(schema, assumptions.iter().chain(invariants));
+    let verdicts = match assuming(&extended, assumptions, &mut meter) {
+        Ok(mut prover) => {
+            let decide = |(number, invariant)| prover.decide(&question(&prover, number, invariant), &mut meter);
+            (assumptions.len()..).zip(invariants).map(decide).collect()
+        }
+        Err(Exhausted) => vec![Verdict::NotJudged(Reason::OutOfBudget); invariants.len()],
     };
-    let mut verdicts = Vec::new();
-    for (number, (object_type, names)) in claims.into_iter().enumerate() {
-        let [premise, conclusion] = names.map(|name| prover.term(0, object_type, &name));
-        let question = Question { object_type: object_type.clone(), premise, conclusion };
-        if number < assumptions.len() {
-            prover.assume(question);
-        } else {
-            verdicts.push(prover.decide(&question, &mut meter));
+    Judgement { verdicts, steps: meter.spent }
+}
+
+/// A claim that says nothing, since no object can have its left side while the assumptions hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Vacuity {
+    /// The place of the claim among the assumptions, which the invariants follow.
+    pub claim: usize,
+    /// What nobody can have: the left side, or an operand of it.
+    pub part: Rewrite,
+}
+
+/// Finds the claims that say nothing, as far as the budget reaches. An assumption is one if it contradicts itself or others.
+///
+/// `A => nil` is meant to say that nobody has A, so it is none; but an invariant `A & B => nil` is one if nobody can have A.
+#[must_use]
+pub fn vacuities(
+    schema: &Schema,
+    invariants: &[Implication],
+    assumptions: &[Implication],
+    budget: &Budget,
+) -> Vec<Vacuity> {
+    let mut meter = Meter::new(budget);
+    let extended = with_sides(schema, assumptions.iter().chain(invariants));
+    let Ok(mut prover) = assuming(&extended, assumptions, &mut meter) else { return Vec::new() };
+    let mut found = Vec::new();
+    for (number, claim) in assumptions.iter().chain(invariants).enumerate() {
+        let parts = match (&claim.premise, &claim.conclusion) {
+            (Rewrite::Intersection(operands), Rewrite::Nil) if number >= assumptions.len() => &operands[..],
+            (_, Rewrite::Nil) => &[],
+            (premise, _) => std::slice::from_ref(premise),
+        };
+        let whole = question(&prover, number, claim);
+        let empty = parts.iter().find(|part| is_empty(&mut prover, whole.clone(), part, &mut meter) == Ok(true));
+        found.extend(empty.map(|part| Vacuity { claim: number, part: part.clone() }));
+    }
+    found.truncate(MAX_WARNINGS);
+    found
+}
+
+/// Whether it is proved that no object has `part`, which is within the premise of `question`.
+fn is_empty(
+    prover: &mut Prover<'_>,
+    mut question: Question,
+    part: &Rewrite,
+    meter: &mut Meter<'_>,
+) -> Result<bool, Exhausted> {
+    let at = Reading::asked(0, &question.object_type, &question.premise.name);
+    let translated = prover.translation.rewrite(&at, part, meter)?;
+    question.premise.formula = prover.system.import(&prover.translation, translated, meter)?;
+    question.conclusion.formula = Formula::FALSE;
+    Ok(prover.proves(&question, Tier::Objects, meter))
+}
+
+/// The names of the permissions for the two sides of a claim. No language allows a blank in a name.
+fn side_names(number: usize) -> [RelationName; 2] {
+    ["premise", "conclusion"].map(|role| RelationName::kept(&format!("{role} {number}")).expect("the name is short"))
+}
+
+/// The schema with a permission for each side of each claim, so that the engine can confirm an example.
+fn with_sides<'a>(schema: &Schema, claims: impl Iterator<Item = &'a Implication>) -> Schema {
+    let mut extended = schema.clone();
+    for (number, claim) in claims.enumerate() {
+        let definition = extended.definitions.get_mut(&claim.object_type);
+        let members = &mut definition.expect("an implication is about a type of its schema").members;
+        for (name, side) in side_names(number).into_iter().zip([&claim.premise, &claim.conclusion]) {
+            members.insert(name, Member::Permission(Permission::computed(side.clone())));
         }
     }
-    Judgement { verdicts, steps: meter.spent }
+    extended
+}
+
+fn question(prover: &Prover<'_>, number: usize, claim: &Implication) -> Question {
+    let [premise, conclusion] = side_names(number).map(|name| prover.term(0, &claim.object_type, &name));
+    Question { object_type: claim.object_type.clone(), premise, conclusion }
+}
+
+/// A prover for a schema from [`with_sides`], whose first claims are the assumptions.
+fn assuming<'a>(
+    extended: &'a Schema,
+    assumptions: &[Implication],
+    meter: &mut Meter<'_>,
+) -> Result<Prover<'a>, Exhausted> {
+    let mut prover = Prover::of_schema(extended, meter)?;
+    for (number, assumption) in assumptions.iter().enumerate() {
+        prover.assume(question(&prover, number, assumption));
+    }
+    Ok(prover)
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::Language;
     use quorate_core::schema::spicedb;
 
     use super::*;
@@ -66,12 +138,16 @@ mod tests {
             permission edit = owner; permission view = (viewer + owner) - banned
         }";
 
+    fn schema() -> Schema {
+        spicedb::parse(SCHEMA).expect("valid")
+    }
+
+    fn read(texts: &[&str]) -> Vec<Implication> {
+        spicedb::implications(SCHEMA, &schema(), texts).into_iter().map(|it| it.expect("valid")).collect()
+    }
+
     fn judged(invariant: &str, assumptions: &[&str]) -> String {
-        let schema = spicedb::parse(SCHEMA).expect("valid");
-        let read = |texts: &[&str]| -> Vec<_> {
-            spicedb::implications(SCHEMA, &schema, texts).into_iter().map(|it| it.expect("valid")).collect()
-        };
-        match &judge(&schema, &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
+        match &judge(&schema(), &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
             [Verdict::Example(it)] => {
                 it.relationships.iter().map(|it| it.key.to_string()).collect::<Vec<_>>().join(" ")
             }
@@ -93,6 +169,29 @@ mod tests {
         let found = judged("document: edit => nil", &[inside]);
         assert_eq!(found, "document:d#org@org:o document:d#owner@user:ann org:o#member@user:ann");
         let for_other_subjects = judged("document: org->member => nil", &["document: org => nil"]);
-        assert_eq!(for_other_subjects, "[NoExample { objects_per_type: 4 }]");
+        assert_eq!(for_other_subjects, "[NoExample { objects_per_type: 4, lacks_values: false }]");
+    }
+
+    #[test]
+    fn claims_that_say_nothing_are_found() {
+        let found = |invariant: &str, assumptions: &[&str], budget: &Budget| -> Vec<String> {
+            let all = vacuities(&schema(), &read(&[invariant]), &read(assumptions), budget);
+            all.iter().map(|it| format!("{}: {}", it.claim, it.part.to_text(Language::Spicedb))).collect()
+        };
+        let never_banned = "document: owner & banned => nil";
+        let contradiction = ["document: owner => banned", never_banned];
+        let cases: [(&str, &[&str], &[&str]); 7] = [
+            ("document: edit => view", &[never_banned], &[]),
+            ("document: edit & banned => nil", &[never_banned], &[]),
+            ("document: edit => nil", &["document: owner => nil"], &[]),
+            ("document: edit => view", &contradiction, &["0: owner", "2: edit"]),
+            ("document: edit => view", &["document: owner => nil"], &["1: edit"]),
+            ("document: edit & banned => nil", &["document: banned => nil"], &["1: banned"]),
+            ("document: view & banned => edit", &[], &["0: view & banned"]),
+        ];
+        for (invariant, assumptions, expected) in cases {
+            assert_eq!(found(invariant, assumptions, &Budget::for_warnings()), expected, "{invariant} {assumptions:?}");
+        }
+        assert_eq!(found("document: edit => view", &contradiction, &Budget { steps: 0, ..Budget::default() }), [""; 0]);
     }
 }

@@ -40,5 +40,5 @@ mod world;
 pub use budget::Budget;
 pub use comparison::{Comparison, MemberComparison, Presence, compare};
 pub use findings::{Finding, FindingKind, findings};
-pub use invariants::{Judgement, judge};
+pub use invariants::{Judgement, Vacuity, judge, vacuities};
 pub use verdict::{Example, Reason, Verdict};

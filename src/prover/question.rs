@@ -3,6 +3,8 @@
 //! Invariant: a question is proved only if [`Reasoner::doubts`] has found a proof for each class of subjects. Running out of
 //! steps leaves a class in doubt.
 
+use std::cell::Cell;
+
 use foldhash::HashMap;
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::Schema;
@@ -191,7 +193,7 @@ impl<'a> Prover<'a> {
                 Err(Exhausted) => {}
             }
         }
-        Ok(Verdict::NoExample { objects_per_type })
+        Ok(Verdict::NoExample { objects_per_type, lacks_values: reasoner.lacks_values.get() })
     }
 
     fn reasoner<'p>(
@@ -204,8 +206,19 @@ impl<'a> Prover<'a> {
         let cone = system.cone(&translation.vocabulary, assumed.iter().map(|it| it.1).chain(sides), meter)?;
         let paradox = question.paradox().or_else(|| assumptions.iter().find_map(Question::paradox));
         let mentions = Mentions::of(cone.atoms());
-        let reasoner =
-            Reasoner { question, translation, system, assumptions, assumed, lemmas, replay, cone, mentions, paradox };
+        let reasoner = Reasoner {
+            question,
+            translation,
+            system,
+            assumptions,
+            assumed,
+            lemmas,
+            replay,
+            cone,
+            mentions,
+            paradox,
+            lacks_values: Cell::new(false),
+        };
         Ok((reasoner, contexts))
     }
 }
@@ -228,6 +241,8 @@ struct Reasoner<'p> {
     mentions: Mentions<'p>,
     /// A variable that excludes itself, and that the question or an assumption depends on.
     paradox: Option<Variable>,
+    /// Whether a search has passed over a world for want of values.
+    lacks_values: Cell<bool>,
 }
 
 impl<'p> Reasoner<'p> {
@@ -283,7 +298,16 @@ impl<'p> Reasoner<'p> {
     ) -> Result<Option<Example>, Exhausted> {
         let Self { question, assumptions, assumed, replay, .. } = *self;
         let has_paradox = self.paradox.is_some();
-        let search = Search { question, cone: &self.cone, assumptions, assumed, replay, size, has_paradox };
+        let search = Search {
+            question,
+            cone: &self.cone,
+            assumptions,
+            assumed,
+            replay,
+            size,
+            has_paradox,
+            lacks_values: &self.lacks_values,
+        };
         let mut best = None;
         for tier in kinds.chunk_by(|a, b| a.tier == b.tier) {
             let result = tier.iter().try_for_each(|kind| search.improve(kind, &mut best, contexts, meter));

@@ -1,5 +1,7 @@
 //! Searches the small worlds for the example with the fewest relationships. Keeps only what the engine has confirmed.
 
+use std::cell::Cell;
+
 use quorate_core::model::TypeName;
 
 use crate::budget::{Exhausted, Meter};
@@ -28,6 +30,8 @@ pub(crate) struct Search<'a> {
     pub(crate) size: usize,
     /// Whether a member excludes itself. The circuit is then right only for data without cycles.
     pub(crate) has_paradox: bool,
+    /// Is set once a world has been passed over for want of values.
+    pub(crate) lacks_values: &'a Cell<bool>,
 }
 
 impl Search<'_> {
@@ -46,8 +50,10 @@ impl Search<'_> {
                 break;
             }
             let world = World::new(self.replay.schemas, self.size, contexts);
-            Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new(), rejections: 0 }
-                .run(best, meter)?;
+            let mut attempt =
+                Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new(), rejections: 0 };
+            attempt.run(best, meter)?;
+            self.lacks_values.set(self.lacks_values.get() || attempt.world.lacks_values);
         }
         Ok(())
     }

@@ -10,10 +10,12 @@ pub enum Verdict {
     Proved,
     /// No, and the engine has confirmed it.
     Example(Box<Example>),
-    /// There is no proof, and no example was found among the small worlds. Values are only tried from the constants.
+    /// There is no proof, and no example was found among the small worlds.
     NoExample {
         /// How many objects of each type these worlds have.
         objects_per_type: usize,
+        /// Whether worlds were passed over because none of the values that are tried gave their caveats the wanted results.
+        lacks_values: bool,
     },
     /// There is neither a proof nor an example.
     NotJudged(Reason),

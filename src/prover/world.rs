@@ -77,6 +77,8 @@ struct Instance<'a> {
 pub(crate) struct World<'a> {
     pub(crate) circuit: Circuit,
     pub(crate) rows: Vec<Row>,
+    /// Whether some data is ruled out only because no values were found for it.
+    pub(crate) lacks_values: bool,
     schemas: [&'a Schema; 2],
     /// The number of objects of each type.
     size: usize,
@@ -97,6 +99,7 @@ impl<'a> World<'a> {
         Self {
             circuit: Circuit::new(),
             rows: Vec::new(),
+            lacks_values: false,
             schemas,
             size,
             contexts,
@@ -235,6 +238,7 @@ impl<'a> World<'a> {
             let text = |context: CaveatContext| if context.is_empty() { String::new() } else { context.to_json_text() };
             self.contexts.insert(key.clone(), stored_context(&versions, holds, meter)?.map(text));
         }
+        self.lacks_values |= self.contexts[&key].is_none();
         Ok(self.contexts[&key].clone())
     }
 
@@ -400,6 +404,7 @@ impl<'a> World<'a> {
         mut group: Vec<&(Constraint<'_>, Vec<Lit>)>,
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
+        self.lacks_values = true;
         for at in (0..group.len()).rev() {
             let left_out = group.remove(at);
             if self.values_for(&group, meter)?.is_some() {

@@ -173,6 +173,22 @@ async fn a_write_that_requires_a_proof_replaces_only_the_version_that_it_was_com
     assert_eq!(late.expect_err("another version is active").code(), Code::FailedPrecondition);
     assert!(at("schema read").await.out.contains("view = owner - banned"));
 
+    // During a rollout, the active version does not answer all checks.
+    assert_eq!(at(&format!("schema write {wider} --candidate")).await.code, Some(0));
+    let listed = at("schema versions --json").await;
+    let candidate: Value = serde_json::from_str(listed.out.lines().last().expect("a line")).expect("JSON");
+    let candidate = candidate["version"].as_str().expect("an id");
+    assert_eq!(at(&format!("schema rollout start {candidate} --by subject --share 50%")).await.code, Some(0));
+    for command in ["diff --same", "diff --no-gains", "write --same"] {
+        let ran = at(&format!("schema {command} {narrower}")).await;
+        assert!(ran.code == Some(1) && ran.err.contains(&format!("{candidate} is being rolled out")), "{ran:#?}");
+    }
+    let ran = at(&format!("schema diff {narrower} --json")).await;
+    let comparison = &ran.json()["comparison"];
+    assert!(ran.code == Some(0) && comparison["rollout"] == candidate && comparison["same"] == false, "{ran:#?}");
+    assert_eq!(at("schema rollout back").await.code, Some(0));
+    assert_eq!(at(&format!("schema diff {narrower} --same")).await.code, Some(0));
+
     // A key that may not read the schema gets its plan as before, and no proof.
     let as_planner = async |options: &[&str]| {
         let line =

@@ -141,7 +141,7 @@ fn from_judgement(judgement: Judgement) -> wire::Judgement {
         Judgement::Example(example) => {
             wire::Judgement { example: Some(from_example(&example)), ..of_kind(wire::JudgementKind::Example) }
         }
-        Judgement::Bounded { objects_per_type } => {
+        Judgement::Bounded { objects_per_type, untried_values: _ } => {
             wire::Judgement { objects_per_type: short(objects_per_type), ..of_kind(wire::JudgementKind::Bounded) }
         }
         Judgement::NotJudged { reason, message } => {

@@ -20,13 +20,15 @@ use crate::{large_stack, versions};
 pub(super) struct Comparison {
     /// The stored version that is the older of the two; `None` if that is a file, or if the store has no schema yet.
     pub(super) version: Option<String>,
+    /// The version that is being rolled out beside the active one. It answers a share of the checks, and is not compared.
+    pub(super) rollout: Option<String>,
     pub(super) members: Vec<ComparedMember>,
 }
 
 impl Comparison {
     pub(super) async fn of(old: Schema, new: Schema, version: Option<String>) -> Result<Self, Failure> {
         let found = large_stack::run(move || compare(&Arc::new(old), &Arc::new(new), CancelToken::default())).await?;
-        Ok(Self { version, members: found.members })
+        Ok(Self { version, rollout: None, members: found.members })
     }
 
     /// Compares `source` with the version that is active now.
@@ -41,14 +43,15 @@ impl Comparison {
             Some(id) => versions::compiled(connection, id).await?,
             None => Schema::default(),
         };
-        Self::of(old, new, version).await
+        Ok(Self { rollout: listed.rollout.map(|rollout| rollout.version), ..Self::of(old, new, version).await? })
     }
 
     pub(super) fn json(&self) -> Value {
         json!({
             "version": self.version,
-            "no_gains": self.members.iter().all(|member| member.gains.is_proved()),
-            "same": self.members.iter().all(ComparedMember::is_same),
+            "rollout": self.rollout,
+            "no_gains": self.rollout.is_none() && self.members.iter().all(|member| member.gains.is_proved()),
+            "same": self.rollout.is_none() && self.members.iter().all(ComparedMember::is_same),
             "permissions": self.members.iter().map(ComparedMember::json).collect::<Vec<_>>(),
         })
     }

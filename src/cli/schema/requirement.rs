@@ -41,6 +41,16 @@ impl RequirementArgs {
 
     /// Fails unless all that is required is proved.
     pub(super) fn check(&self, comparison: &Comparison) -> Result<(), Failure> {
+        if let Some(rollout) = comparison.rollout.as_ref().filter(|_| self.is_given()) {
+            let message = format!(
+                "it is not proved that the new schema {}: version {rollout} is being rolled out, and answers a share \
+                 of the checks",
+                self.claim()
+            );
+            let hint = "finish the rollout with `quorate schema rollout finish`, or cancel it with `quorate schema rollout \
+                        back`; to compare with one version, print it with `quorate schema show VERSION` and compare two files";
+            return Err(Failure::new(message).hint(hint).because("NOT_PROVED"));
+        }
         let unproved = |allows_usersets: bool| -> Vec<String> {
             let members = comparison.members.iter().filter(|member| !self.is_met(member, allows_usersets));
             members.map(ComparedMember::full_name).filter(|name| !self.except.contains(name)).collect()
@@ -93,7 +103,7 @@ mod tests {
     #[test]
     fn what_is_unknown_is_not_proved() {
         let not_judged = Judgement::NotJudged { reason: "OUT_OF_BUDGET", message: String::new() };
-        for unknown in [Judgement::Bounded { objects_per_type: 4 }, not_judged] {
+        for unknown in [Judgement::Bounded { objects_per_type: 4, untried_values: false }, not_judged] {
             let passes = |same: bool, gains: &Judgement, losses: &Judgement| {
                 let member = ComparedMember {
                     object_type: TypeName::new("doc").expect("valid"),
@@ -105,7 +115,7 @@ mod tests {
                 };
                 let required =
                     RequirementArgs { no_gains: !same, same, except: Vec::new(), except_unaccepted_usersets: true };
-                required.check(&Comparison { version: None, members: vec![member] }).is_ok()
+                required.check(&Comparison { version: None, rollout: None, members: vec![member] }).is_ok()
             };
             assert!(
                 passes(false, &Judgement::Proved, &unknown) && passes(true, &Judgement::Proved, &Judgement::Proved)

@@ -8,6 +8,7 @@ use quorate_core::schema::{self, Schema};
 use quorate_prover::{Budget, MemberComparison, Presence};
 use serde_json::{Value, json};
 
+use super::counterexample::Answer;
 use super::{Counterexample, Judgement};
 use crate::{Environment, ValidationProblem, openfga_kind};
 
@@ -40,8 +41,10 @@ pub struct ComparedMember {
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, cancel_token: CancelToken) -> SchemaComparison {
     let describe = |MemberComparison { object_type, name, is_relation, presence, gains, losses }: MemberComparison| {
         let judged = |verdict, is_allowed| {
-            let answer = (presence != Presence::Removed).then(|| (name.clone(), is_allowed));
-            Judgement::from_verdict(verdict, |example| Counterexample::new(example, new, Vec::from_iter(answer)))
+            Judgement::from_verdict(verdict, |example| {
+                let answer = Answer { object: example.resource.clone(), name: name.clone(), is_allowed };
+                Counterexample::new(example, new, Vec::from_iter((presence != Presence::Removed).then_some(answer)))
+            })
         };
         let gains = judged(gains, true);
         let losses = judged(losses, false);

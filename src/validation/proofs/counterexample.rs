@@ -1,5 +1,7 @@
 //! An example that refutes a claim, as texts that `quorate validate` reads again.
 
+use std::collections::BTreeMap;
+
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Language, ObjectRef, RelationName, SubjectRef, Tuple};
 use quorate_core::schema::Schema;
@@ -21,12 +23,20 @@ pub struct Counterexample {
     pub only_unaccepted_usersets: bool,
     tuples: Vec<Tuple>,
     context: CaveatContext,
-    /// Relations and permissions of the resource, and whether that schema gives them to the subject.
-    answers: Vec<(RelationName, bool)>,
+    /// What that schema answers, about the resource and about the objects that its arrows lead to.
+    answers: Vec<Answer>,
+}
+
+/// Whether the subject of an example has a relation or permission on an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Answer {
+    pub(super) object: ObjectRef,
+    pub(super) name: RelationName,
+    pub(super) is_allowed: bool,
 }
 
 impl Counterexample {
-    pub(super) fn new(example: Example, schema: &Schema, answers: Vec<(RelationName, bool)>) -> Self {
+    pub(super) fn new(example: Example, schema: &Schema, answers: Vec<Answer>) -> Self {
         let Example { resource, subject, relationships: tuples, context, is_only_for_unaccepted_usersets } = example;
         let unaccepted =
             tuples.iter().filter(|tuple| schema.check_tuple(tuple).is_err()).map(relationship_text).collect();
@@ -60,11 +70,15 @@ impl Counterexample {
         (!self.context.is_empty()).then(|| self.context.to_json_text())
     }
 
-    /// The checks that are allowed, or those that are denied, as assertions are written.
+    /// The checks of the resource that are allowed, or those that are denied, as assertions are written.
     #[must_use]
     pub fn checks(&self, allowed: bool) -> Vec<String> {
-        let names = self.answers.iter().filter(|(_, answer)| *answer == allowed);
-        names.map(|(name, _)| check_text(&self.resource, name, &self.subject, &self.context)).collect()
+        self.checks_where(|answer| answer.is_allowed == allowed && answer.object == self.resource)
+    }
+
+    fn checks_where(&self, is_wanted: impl Fn(&Answer) -> bool) -> Vec<String> {
+        let answers = self.answers.iter().filter(|answer| is_wanted(answer));
+        answers.map(|answer| check_text(&answer.object, &answer.name, &self.subject, &self.context)).collect()
     }
 
     pub(super) fn json(&self) -> Value {
@@ -80,8 +94,13 @@ impl Counterexample {
         })
     }
 
-    /// The lines of YAML that make a test of it, in a file of this language.
+    /// The lines of YAML that make a test of it, in a file of this language. Without a check, there is no test.
     pub(super) fn test(&self, language: Language) -> Vec<String> {
+        if self.answers.is_empty() {
+            let given = if self.tuples.is_empty() { "without any relationship" } else { "given" };
+            let relationships = self.relationships().into_iter().map(|text| format!("  {text}"));
+            return [given.to_owned()].into_iter().chain(relationships).collect();
+        }
         let mut lines =
             vec!["# As the schema answers now: turn the answer that is wrong into its opposite.".to_owned()];
         match language {
@@ -95,7 +114,8 @@ impl Counterexample {
         lines.push("relationships: |-".to_owned());
         lines.extend(self.relationships().iter().map(|text| format!("  {text}")));
         lines.push("assertions:".to_owned());
-        for (list, checks) in [("assertTrue", self.checks(true)), ("assertFalse", self.checks(false))] {
+        for (list, allowed) in [("assertTrue", true), ("assertFalse", false)] {
+            let checks = self.checks_where(|answer| answer.is_allowed == allowed);
             lines.extend((!checks.is_empty()).then(|| format!("  {list}:")));
             lines.extend(checks.iter().map(|check| format!("    - '{}'", check.replace('\'', "''"))));
         }
@@ -111,14 +131,18 @@ impl Counterexample {
             }
             lines.push(format!("      - {tuple}"));
         }
-        let assertions: Map<_, _> =
-            self.answers.iter().map(|(name, allowed)| (name.to_string(), json!(allowed))).collect();
-        let mut check =
-            json!({ "user": self.subject.to_string(), "object": self.resource.to_string(), "assertions": assertions });
-        if let Some(context) = self.context() {
-            check["context"] = object(&context);
+        let mut by_object = BTreeMap::<_, Map<_, _>>::new();
+        for Answer { object, name, is_allowed } in &self.answers {
+            by_object.entry(object.to_string()).or_default().insert(name.to_string(), json!(is_allowed));
         }
-        lines.extend(["    check:".to_owned(), format!("      - {check}")]);
+        lines.push("    check:".to_owned());
+        for (resource, assertions) in by_object {
+            let mut check = json!({ "user": self.subject.to_string(), "object": resource, "assertions": assertions });
+            if let Some(context) = self.context() {
+                check["context"] = object(&context);
+            }
+            lines.push(format!("      - {check}"));
+        }
     }
 }
 

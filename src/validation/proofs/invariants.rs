@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Decision, RelationName};
+use quorate_core::model::{Decision, Language, ObjectRef, RelationName};
 use quorate_core::schema::{Implication, Rewrite, Schema};
-use quorate_prover::{Budget, Example};
+use quorate_prover::{Budget, Example, Vacuity};
 use serde_json::{Value, json};
 
+use super::counterexample::Answer;
 use super::{Counterexample, Judgement};
 use crate::loaded_schema::LoadedSchema;
 use crate::sandbox::Sandbox;
@@ -102,6 +103,37 @@ pub(crate) fn judge(environment: &Environment<'_>, loaded: &LoadedSchema, claims
         });
         report.invariants.push(JudgedInvariant { line: *line, text, judgement });
     }
+    let budget = Budget::for_warnings().on_behalf_of(environment.proofs());
+    let vacuities = quorate_prover::vacuities(&loaded.schema, &invariants, &assumptions, &budget);
+    let warning = |vacuity| vacuity_warning(vacuity, &claims.assumptions, &report.invariants, loaded.language());
+    report.warnings.extend(vacuities.iter().filter_map(warning));
+}
+
+/// `None` for an invariant that is not proved, which is a problem already.
+fn vacuity_warning(
+    Vacuity { claim, part }: &Vacuity,
+    assumptions: &[Text],
+    invariants: &[JudgedInvariant],
+    language: Language,
+) -> Option<ValidationProblem> {
+    let nobody = format!("nobody can have `{:.200}`", part.to_text(language));
+    let Some(place) = claim.checked_sub(assumptions.len()) else {
+        let Text { line, text } = &assumptions[*claim];
+        let message = format!(
+            "assumption `{:.200}`: {nobody} while all assumptions hold, so no proof covers data in which somebody has; \
+             correct those that contradict each other or the schema",
+            text.trim()
+        );
+        return Some(ValidationProblem::at_line(*line, message));
+    };
+    let JudgedInvariant { line, text, judgement } = &invariants[place];
+    let advice = if assumptions.is_empty() {
+        "; correct it or the schema"
+    } else {
+        " while the assumptions hold; correct it or them"
+    };
+    let message = format!("invariant `{text:.200}` is proved only because {nobody}{advice}");
+    judgement.is_proved().then(|| ValidationProblem::at_line(*line, message))
 }
 
 /// The valid ones of `claims`. The others are added to `problems`.
@@ -129,32 +161,42 @@ fn read<'a>(
     valid
 }
 
-/// What the schema answers in `example` for the relations and permissions that `invariant` names on the resource itself.
+/// What the schema answers in `example` for the relations and permissions that `invariant` names: on the resource itself, and
+/// on each object that one of its arrows leads to.
 fn answers(
     environment: &Environment<'_>,
     schema: &Arc<Schema>,
     invariant: &Implication,
     example: &Example,
-) -> Vec<(RelationName, bool)> {
+) -> Vec<Answer> {
     let mut sandbox = Sandbox::new(environment, Arc::clone(schema));
     if sandbox.add(example.relationships.iter()).is_err() {
         return Vec::new();
     }
-    let mut seen = BTreeSet::new();
-    let leaves = invariant.premise.leaves().into_iter().chain(invariant.conclusion.leaves());
-    let names = leaves.filter_map(|leaf| if let Rewrite::Computed(name) = leaf { Some(name) } else { None });
-    let answer = |name: &RelationName| {
+    let mut asked = Vec::new();
+    for leaf in invariant.premise.leaves().into_iter().chain(invariant.conclusion.leaves()) {
+        if let Rewrite::Computed(name) = leaf {
+            asked.push((&example.resource, name));
+        } else if let Rewrite::Arrow { tupleset, target, .. } = leaf {
+            let keys = example.relationships.iter().map(|tuple| &tuple.key);
+            let followed = keys.filter(|key| key.resource == example.resource && key.relation == *tupleset);
+            asked.extend(followed.map(|key| (&key.subject.object, target)));
+        }
+    }
+    let answer = |(object, name): (&ObjectRef, &RelationName)| {
         let item = CheckItem {
-            resource: example.resource.clone(),
+            resource: object.clone(),
             permission: name.clone(),
             subject: example.subject.clone(),
             context: example.context.clone(),
         };
-        match sandbox.check(&item).ok()? {
-            Decision::Allowed => Some((item.permission, true)),
-            Decision::Denied => Some((item.permission, false)),
-            Decision::Conditional { .. } => None,
-        }
+        let is_allowed = match sandbox.check(&item).ok()? {
+            Decision::Allowed => true,
+            Decision::Denied => false,
+            Decision::Conditional { .. } => return None,
+        };
+        Some(Answer { object: item.resource, name: item.permission, is_allowed })
     };
-    names.filter(|name| seen.insert(*name)).filter_map(answer).collect()
+    let mut seen = BTreeSet::new();
+    asked.into_iter().filter(|check| seen.insert(*check)).filter_map(answer).collect()
 }

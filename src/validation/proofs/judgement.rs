@@ -16,6 +16,8 @@ pub enum Judgement {
     Bounded {
         /// How many objects of each type these worlds have.
         objects_per_type: usize,
+        /// Whether an example may exist among them too, with values for caveats and attributes that were not tried.
+        untried_values: bool,
     },
     /// Nothing is known.
     NotJudged {
@@ -32,7 +34,9 @@ impl Judgement {
         let (reason, message) = match verdict {
             Verdict::Proved => return Self::Proved,
             Verdict::Example(example) => return Self::Example(Box::new(describe(*example))),
-            Verdict::NoExample { objects_per_type } => return Self::Bounded { objects_per_type },
+            Verdict::NoExample { objects_per_type, lacks_values } => {
+                return Self::Bounded { objects_per_type, untried_values: lacks_values };
+            }
             Verdict::NotJudged(Reason::ExcludesItself { object_type, name }) => {
                 ("EXCLUDES_ITSELF", format!("it depends on `{object_type}#{name}`, which can exclude itself"))
             }
@@ -58,8 +62,10 @@ impl Judgement {
         match self {
             Self::Proved => "proved".to_owned(),
             Self::Example(example) => format!("does not hold, for example for {}", example.question()),
-            Self::Bounded { objects_per_type } => {
-                format!("not proved; no example with up to {objects_per_type} objects of each type")
+            Self::Bounded { objects_per_type, untried_values } => {
+                let values =
+                    if *untried_values { ", but not all values for caveats and attributes were tried" } else { "" };
+                format!("not proved; no example with up to {objects_per_type} objects of each type{values}")
             }
             Self::NotJudged { reason: _, message } => format!("not judged: {message}"),
         }
@@ -71,7 +77,9 @@ impl Judgement {
         match self {
             Self::Proved => json!({ "answer": "proved" }),
             Self::Example(example) => json!({ "answer": "example", "example": example.json() }),
-            Self::Bounded { objects_per_type } => json!({ "answer": "bounded", "objects_per_type": objects_per_type }),
+            Self::Bounded { objects_per_type, untried_values } => {
+                json!({ "answer": "bounded", "objects_per_type": objects_per_type, "untried_values": untried_values })
+            }
             Self::NotJudged { reason, message } => {
                 json!({ "answer": "not_judged", "reason": reason, "message": message })
             }

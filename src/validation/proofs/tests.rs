@@ -25,6 +25,7 @@ type doc
     define owner: [user with late]
     define banned: [user]
     define view: owner but not banned
+    define parent: [doc]
 condition late(hour: int) { hour > 20 }";
 
 fn answer(name: &str, text: &str, questions: &Questions) -> Report {
@@ -51,6 +52,67 @@ fn an_example_against_an_invariant_is_a_test_that_runs() {
         assert_eq!(problem.line, Some(4));
         let pasted = report(name, &format!("{head}\n{}", problem.evidence_lines().join("\n")));
         assert_eq!((pasted.problems, pasted.counts), (Vec::new(), Some(checks)));
+    }
+}
+
+#[test]
+fn a_test_checks_what_arrows_lead_to_and_is_never_without_a_check() {
+    for (name, head, invariant, checks) in [
+        (
+            "a.yaml",
+            "schemaFile: s.zed",
+            "doc: org->member => nil",
+            Counts::Validation { assertions: 1, expectations: 0 },
+        ),
+        (
+            "a.fga.yaml",
+            "model_file: m.fga",
+            "doc: owner from parent => view from parent or banned",
+            Counts::Tests { tests: 1, checks: 3, lists: 0 },
+        ),
+    ] {
+        let found = report(name, &format!("{head}\ninvariants: ['{invariant}']"));
+        let [problem] = &found.problems[..] else { panic!("{found:?}") };
+        let pasted = report(name, &format!("{head}\n{}", problem.evidence_lines().join("\n")));
+        assert_eq!((pasted.problems, pasted.counts), (Vec::new(), Some(checks)), "{problem:?}");
+    }
+    let schema = "use self\n  use attributes\n  definition user { attribute chief: bool }";
+    for (invariant, expected) in [
+        ("self => nil", &["without any relationship"][..]),
+        ("chief => self", &["given", "  user:bob#chief@bool:true"]),
+    ] {
+        let found = report("a.yaml", &format!("schema: |-\n  {schema}\ninvariants: ['user: {invariant}']"));
+        assert_eq!(found.problems[0].evidence_lines(), expected, "{found:?}");
+    }
+}
+
+#[test]
+fn claims_that_say_nothing_get_warnings_and_fail_nothing() {
+    let text = "schemaFile: s.zed\ninvariants: ['doc: edit => view']\nassumptions:\n  - 'doc: owner & banned => nil'";
+    assert_eq!(report("a.yaml", text).warnings, []);
+    let found = report("a.yaml", &format!("{text}\n  - 'doc: owner => banned'"));
+    let [assumption, invariant] = &found.warnings[..] else { panic!("{found:?}") };
+    assert!(found.problems.is_empty() && found.invariants[0].judgement.is_proved(), "{found:?}");
+    for (warning, expected) in [
+        (assumption, "line 5: assumption `doc: owner => banned`: nobody can have `owner` while all assumptions hold"),
+        (invariant, "line 2: invariant `doc: edit => view` is proved only because nobody can have `edit` while the"),
+    ] {
+        assert!(warning.in_words().starts_with(expected), "{warning:?}");
+    }
+}
+
+#[test]
+fn no_example_says_whether_other_values_might_give_one() {
+    let schema = "use attributes\n  caveat above(have int, need int) { have > need }\n  definition user {}\n  \
+                  definition doc { attribute level: int; relation owner: user; relation parent: doc }";
+    for (claims, untried_values) in [
+        ("['doc: above(level, 5) => above(level, 3)']", true),
+        ("['doc: parent->owner & above(level, 5) => nil']\nassumptions: ['doc: parent => nil']", false),
+    ] {
+        let found = report("a.yaml", &format!("schema: |-\n  {schema}\ninvariants: {claims}"));
+        let answer = found.invariants.first().map(JudgedInvariant::json).unwrap_or_default();
+        assert!(answer["answer"] == "bounded" && answer["untried_values"] == untried_values, "{found:?}");
+        assert_eq!(found.problems[0].message.contains("not all values"), untried_values, "{found:?}");
     }
 }
 
@@ -129,6 +191,12 @@ fn what_only_a_proof_finds_is_a_warning_at_its_place() {
             "s.zed",
             schema("edit + (owner & banned)"),
             "s.zed:8: schema, column 29: `owner & banned` in `doc#view` never matters",
+        ),
+        (
+            "s.zed",
+            schema("owner->admin").replace("user {}", "user { relation admin: user:* }"),
+            "s.zed:8: schema, column 21: `owner->admin` in `doc#view` does not depend on who asks: once a `user` in `owner` \
+             has `admin`, it holds for everybody, strangers too; to test whoever asks, give each such `user` the",
         ),
         ("m.fga", model, "m.fga:8: model, column 12: nobody can have `doc#view`"),
     ] {

@@ -33,11 +33,16 @@ fn message(Finding { object_type, permission, leaf: _, kind }: &Finding, languag
              correct the expression",
             operand.to_text(language)
         ),
-        FindingKind::ArrowIgnoresSubject { tupleset, target, subject_type } => {
+        FindingKind::ArrowIgnoresSubject { tupleset, target, subject_type, by_wildcard } => {
             let arrow = Rewrite::Arrow { tupleset: tupleset.clone(), target: target.clone(), kind: ArrowKind::Any };
+            let advice = if *by_wildcard {
+                format!("give each such `{subject_type}` the relationship to itself, and not to `{subject_type}:*`")
+            } else {
+                format!("intersect `{tupleset}` with a condition on `subject.NAME`")
+            };
             format!(
                 "`{}` in `{name}` does not depend on who asks: once a `{subject_type}` in `{tupleset}` has `{target}`, it holds \
-                 for everybody, strangers too; to test whoever asks, intersect `{tupleset}` with a condition on `subject.NAME`",
+                 for everybody, strangers too; to test whoever asks, {advice}",
                 arrow.to_text(language)
             )
         }
