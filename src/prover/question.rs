@@ -193,6 +193,13 @@ impl<'a> Prover<'a> {
                 Err(Exhausted) => {}
             }
         }
+        // The usersets that were left out come last: "no example" would be untrue if they have one.
+        if tier != Tier::OtherUsersets {
+            let doubts = reasoner.doubts(Tier::OtherUsersets, usize::MAX, meter);
+            if let Ok(Some(example)) = doubts.and_then(|it| reasoner.example(&it, objects_per_type, contexts, meter)) {
+                return Ok(with_example(example, tier));
+            }
+        }
         Ok(Verdict::NoExample { objects_per_type, lacks_values: reasoner.lacks_values.get() })
     }
 
