@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn an_example_for_a_userset_is_shown_where_objects_have_neither_example_nor_proof() {
         let text = "use attributes\ncaveat above(have int, need int) { have > need }\ndefinition user {}
-            definition document { relation owner: user; attribute level: int; permission edit = owner; permission view = PART }";
+            definition document { relation owner: user; attribute level: int
+                permission edit = owner; permission view = PART }";
         let found = compared(text, ["owner + above(level, 3)", "edit + above(level, 4)"], &Budget::default());
         let view = found.members.iter().find(|it| it.name.as_str() == "view").expect("it is compared");
         let Verdict::Example(example) = &view.gains else { panic!("{view:?}") };
