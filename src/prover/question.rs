@@ -154,7 +154,8 @@ impl<'a> Prover<'a> {
     fn decide_by_tiers(&mut self, question: &Question, meter: &mut Meter<'_>) -> Result<Verdict, Exhausted> {
         let (mut reasoner, contexts) = self.reasoner(question, meter)?;
         let mut unproved = Vec::new();
-        let usual = meter.budget.objects_per_type.clamp(1, USUAL_OBJECTS);
+        let most = meter.budget.objects_per_type;
+        let usual = most.clamp(1, USUAL_OBJECTS);
         let mut searched = Ok(usual);
         for tier in TIERS {
             // Such a userset would only hide that nothing is known of the subjects that matter.
@@ -163,7 +164,11 @@ impl<'a> Prover<'a> {
             }
             let doubts = reasoner.doubts(tier, usize::MAX, meter)?;
             match reasoner.example(&doubts, usual, contexts, meter) {
-                Ok(Some(example)) => return Ok(with_example(example, tier)),
+                Ok(Some(example)) => {
+                    // A larger example for an object says more than one for a userset.
+                    let larger = (most > usual).then(|| reasoner.example(&unproved, most, contexts, meter).ok()?);
+                    return Ok(with_example(larger.flatten().unwrap_or(example), tier));
+                }
                 Ok(None) => unproved.extend(doubts),
                 Err(Exhausted) => {
                     unproved.extend(doubts);
@@ -185,7 +190,6 @@ impl<'a> Prover<'a> {
             return Ok(Verdict::NotJudged(Reason::ChangedCaveat(name.clone())));
         }
         let mut objects_per_type = searched?;
-        let most = meter.budget.objects_per_type;
         if most > usual {
             match reasoner.example(&unproved, most, contexts, meter) {
                 Ok(Some(example)) => return Ok(with_example(example, tier)),

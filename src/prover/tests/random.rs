@@ -105,6 +105,15 @@ fn no_world_contradicts_a_verdict() {
     }
 }
 
+/// Seed 440 has an example only for a userset that no relation accepts. Seed 5000 has one for a user only among four folders.
+#[test]
+fn seeds_that_showed_a_fault_have_none() {
+    for seed in [440, 5000] {
+        let faults = run(seed, &mut Tally::default());
+        assert!(faults.is_empty(), "seed {seed}: {}", faults[0].text);
+    }
+}
+
 /// A prover that proves nothing, or a search that finds nothing, would pass without this.
 fn is_not_vacuous(tally: &Tally, seeds: usize) {
     for (what, per_hundred_seeds) in [
