@@ -125,7 +125,7 @@ impl Faults {
     }
 
     fn leader(nodes: &[Node]) -> Option<usize> {
-        let leads = |node: &&Node| node.replica().is_some_and(|replica| replica.status().role == Role::Leader);
+        let leads = |node: &&Node| node.status().is_some_and(|status| status.role == Role::Leader);
         nodes.iter().find(leads).map(|node| node.id)
     }
 

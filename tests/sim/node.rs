@@ -15,7 +15,7 @@ use quorate::model::{Locality, PlaceName, TimestampMs};
 use quorate::raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
 use quorate::raft::{
     Announcement, CallError, HistoryOptions, MemberChange, NodeAddress, NodeIdentity, PeerServer, Propose, Replica,
-    ReplicaOptions, Rpc, SupportedLevels, request_admission, request_promotion,
+    ReplicaOptions, ReplicaStatus, Rpc, SupportedLevels, request_admission, request_promotion,
 };
 use quorate::service::{ServiceLimits, Services};
 use quorate::store::{MemoryStore, StoreOptions};
@@ -165,6 +165,12 @@ impl Node {
         self.net.observe(|observer| observer.clocks.returned(self.id, now));
     }
 
+    /// The status of its replica, by its own clock: the node goes on from each reading if it doubts the next.
+    pub fn status(&self) -> Option<ReplicaStatus> {
+        let _clock = self.running.as_ref()?.runtime.enter();
+        Some(self.replica()?.status())
+    }
+
     pub fn replica(&self) -> Option<Arc<Replica>> {
         self.running.as_ref().and_then(|running| running.replica.lock().clone())
     }
@@ -242,6 +248,7 @@ impl Node {
     }
 
     pub fn boot(&mut self) {
+        self.clock.now.store(self.net.now(), Ordering::Relaxed);
         self.return_clock();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime of one thread needs nothing");
@@ -279,7 +286,10 @@ impl Node {
     pub fn run(&mut self) {
         let now = self.net.now();
         self.ran = now;
-        self.clock.now.store(now, Ordering::Relaxed);
+        // A paused process reads neither clock, so its status must not see one go on without the other.
+        if !self.paused || self.running.is_none() {
+            self.clock.now.store(now, Ordering::Relaxed);
+        }
         let Some(running) = &self.running else {
             for packet in self.net.due(self.id) {
                 self.refuse(packet);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::model::{ErrorCode, Language};
-use quorate::raft::{Replica, Role};
+use quorate::raft::{Replica, ReplicaStatus, Role};
 use rand::RngExt;
 use tokio::runtime::Runtime;
 
@@ -107,9 +107,8 @@ impl World {
     fn run_node(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.run();
-        if let Some(replica) = node.replica() {
+        if let Some(status) = node.status() {
             let now = self.net.now();
-            let status = replica.status();
             self.net.observe(|observer| observer.look(node.id, now, &status, node.log()));
             if !node.runs_from_image {
                 fences::expect_none(&self.net, node.id, &status);
@@ -138,8 +137,8 @@ impl World {
         let states: Vec<String> = self
             .nodes
             .iter()
-            .map(|node| match node.replica() {
-                Some(replica) => format!("{:?}", replica.status()),
+            .map(|node| match node.status() {
+                Some(status) => format!("{status:?}"),
                 None => format!("node {} has no replica", node.id),
             })
             .collect();
@@ -228,12 +227,12 @@ impl World {
 
     /// The nodes that follow one leader and have its whole log, with the leader first; `None` unless all its members do.
     fn settled_members(&self) -> Option<Vec<(usize, Arc<Replica>)>> {
-        let mut members: Vec<_> = self.nodes.iter().filter_map(|node| Some((node.id, node.replica()?))).collect();
-        let leader = members.iter().map(|(_, replica)| replica.status()).find(|status| status.role == Role::Leader)?;
-        members.retain(|(_, replica)| {
-            let status = replica.status();
+        let leader = self.nodes.iter().filter_map(Node::status).find(|status| status.role == Role::Leader)?;
+        let is_settled = |status: ReplicaStatus| {
             status.leader == Some(leader.node_id) && status.term == leader.term && status.last_log == leader.last_log
-        });
+        };
+        let settled = self.nodes.iter().filter(|node| node.status().is_some_and(is_settled));
+        let mut members: Vec<_> = settled.filter_map(|node| Some((node.id, node.replica()?))).collect();
         members.sort_by_key(|(_, replica)| replica.node_id() != leader.node_id);
         (members.len() == leader.members.len()).then_some(members)
     }

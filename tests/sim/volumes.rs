@@ -39,7 +39,7 @@ impl World {
     }
 
     fn status_of(&self, host: usize) -> Option<ReplicaStatus> {
-        Some(self.nodes[host - 1].replica()?.status())
+        self.nodes[host - 1].status()
     }
 
     fn fence_of(&self, host: usize) -> Option<Fence> {
