@@ -189,14 +189,14 @@ impl Node {
         self.net.observe(|observer| observer.clocks.returned(self.id, now));
     }
 
-    pub fn replica(&self) -> Option<Arc<Replica>> {
-        self.running.as_ref().and_then(|running| running.replica.lock().clone())
-    }
-
-    /// The status of its replica, by its own clock.
+    /// The status of its replica, by its own clock: the node goes on from each reading if it doubts the next.
     pub fn status(&self) -> Option<ReplicaStatus> {
         let _clock = self.running.as_ref()?.runtime.enter();
         Some(self.replica()?.status())
+    }
+
+    pub fn replica(&self) -> Option<Arc<Replica>> {
+        self.running.as_ref().and_then(|running| running.replica.lock().clone())
     }
 
     /// Asks it once to give local reads to these regions. The task says whether that was acknowledged.
@@ -285,6 +285,7 @@ impl Node {
     }
 
     pub fn boot(&mut self) {
+        self.clock.now.store(self.net.now(), Ordering::Relaxed);
         self.return_clock();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime of one thread needs nothing");
@@ -323,7 +324,10 @@ impl Node {
     pub fn run(&mut self) {
         let now = self.net.now();
         self.ran = now;
-        self.clock.now.store(now, Ordering::Relaxed);
+        // A paused process reads neither clock, so its status must not see one go on without the other.
+        if !self.paused || self.running.is_none() {
+            self.clock.now.store(now, Ordering::Relaxed);
+        }
         let Some(running) = &self.running else {
             for packet in self.net.due(self.id) {
                 self.refuse(packet);
