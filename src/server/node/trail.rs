@@ -28,7 +28,7 @@ const COPY_INTERVAL: Duration = Duration::from_millis(200);
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The most changes that are read and written together. The lines of so many fit in a processor's cache.
+/// The most changes that are read and written together.
 const BATCH_CHANGES: usize = 256;
 /// How long a node that stops goes on copying.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
