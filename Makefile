@@ -77,7 +77,7 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 .PHONY: help run build dist test test-format test-lint test-build test-units test-api test-conformance test-clusters test-sim test-clients test-console
 .PHONY: test-migrate test-released test-deploy test-regions test-deny test-dist
 .PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
-.PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release soak packages-chaos failover distance overload connector
+.PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release chaos-local-reads soak packages-chaos failover distance overload connector
 .PHONY: proofs proofs-mutants test-model model model-mutants edges scim tokens trail growth size bench-etcd bench packages-bench
 
 ## run: build quickly, start three nodes on this machine, and show commands to try
@@ -271,6 +271,12 @@ chaos-release: packages-chaos
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name release \
 		--seconds 3600 --clients 2 --writers 72 --expect release $(CHAOS)
 
+## chaos-local-reads: the same hour with distant regions, two of which have local reads; as root
+chaos-local-reads: packages-chaos
+	cargo build --locked --release --workspace
+	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name local-reads \
+		--seconds 3600 --regions 0,30,75 --local-reads 2,3 --clients 12 --apart 20 --expect distant $(CHAOS)
+
 ## soak: half an hour of mixed load on the release binary, with few restarts; memory and open files must level off
 soak: packages-chaos
 	cargo build --locked --release --workspace
@@ -283,10 +289,12 @@ failover: packages-bench
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/failover.py "$(CARGO_TARGET_DIR)/release/quorate" --times $(TIMES) \
 		--election-ms $(ELECTION_MS) --write docs/performance.md
 
-## distance: what each round trip between voters costs, and how long a failover takes; as root; writes its tables
+## distance: what each round trip between voters costs, how long a failover takes, and whether writes and linearizable reads under
+## load take little more than their round trip, beside etcd's; as root; writes its tables
 distance: packages-test
 	cargo build --locked --release
 	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/regions.md
+	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/regions.md
 
 ## overload: more load than a cluster can serve, and hostile clients; writes its tables
 overload: packages-bench

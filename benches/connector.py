@@ -54,6 +54,9 @@ GRACE_MS = 86_400_000
 # Of the rows of a transaction, one in so many is deleted, and as many come back.
 GONE = 10
 PROBES_S = 0.1
+# Without a pause, the prober and its checks would take a whole processor from the connector just when that is behind. The
+# pause counts towards freshness.
+ASK_AGAIN_S = 0.002
 # Keys of the prober, behind all others.
 PROBE = 10**12
 ROWS = 20
@@ -153,7 +156,7 @@ class Prober(threading.Thread):
                 else f"DELETE FROM members WHERE id = {probe}"
             )
             at = time.monotonic()
-            while self.allows(connection, probe) != is_grant and not self.over.is_set():
+            while self.allows(connection, probe) != is_grant and not self.over.wait(ASK_AGAIN_S):
                 pass
             if not self.over.is_set():
                 self.taken.append((at, (time.monotonic() - at) * 1e3))

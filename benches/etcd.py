@@ -2,7 +2,8 @@
 Each row is measured several times, for both in turn, and the round with the median ratio counts: a machine's speed changes from
 one second to the next. Before that, a new cluster loads a million relationships.
 
-Usage: etcd.py QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only. Needs etcd on the PATH.
+Usage: etcd.py QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only. ETCD=/path/to/etcd
+names an etcd; without, one is built with Go.
 """
 
 from __future__ import annotations
@@ -11,7 +12,6 @@ import argparse
 import json
 import os
 import platform
-import shutil
 import subprocess
 import tempfile
 import textwrap
@@ -20,7 +20,7 @@ from typing import Any
 
 import tables
 import upkeep
-from failover import KEY, NODES, Etcd, all_healthy, end_on_signals, write_into
+from failover import KEY, NODES, Etcd, all_healthy, end_on_signals, etcd_program, etcd_version, write_into
 from side_by_side import Cluster, started
 
 MARK = "etcd"
@@ -73,8 +73,8 @@ def loading_rate(binary: str, folder: Path) -> float:
     return float(loaded["relationships"] / loaded["seconds"])
 
 
-def measure(binary: str, folder: Path, arguments: argparse.Namespace) -> list[tuple[str, str, Report, Report]]:
-    cluster, etcd, rows = Cluster(folder, binary), Etcd(folder), []
+def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace) -> list[tuple[str, str, Report, Report]]:
+    cluster, etcd, rows = Cluster(folder, binary), Etcd(folder, peer), []
     sized: list[tuple[Cluster | Etcd, int]] = [(cluster, TUPLES), (etcd, ETCD_KEYS)]
 
     def level(system: Cluster | Etcd, size: int, title: str, words: str) -> Report:
@@ -91,8 +91,8 @@ def measure(binary: str, folder: Path, arguments: argparse.Namespace) -> list[tu
                 continue
             rounds = [[level(system, size, title, words) for system, size in sized] for _ in range(arguments.rounds)]
             rounds.sort(key=lambda both: both[0]["server_cpu_us_per_operation"] / both[1]["server_cpu_us_per_operation"])
-            own, peer = rounds[len(rounds) // 2]
-            rows.append((title, words, own, peer))
+            own, other = rounds[len(rounds) // 2]
+            rows.append((title, words, own, other))
     finally:
         cluster.end()
         etcd.end()
@@ -107,16 +107,15 @@ def main() -> None:
     parser.add_argument("--only", action="append", help="only rows whose title has this word; can be repeated")
     parser.add_argument("--write", metavar="FILE.md")
     arguments = parser.parse_args()
-    if shutil.which("etcd") is None:
-        raise SystemExit("etcd is not on the PATH: apt-get install etcd-server")
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
+    peer = etcd_program(binary)
     # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
     with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
         fsync = upkeep.fsync_floor(Path(name))["p50"]
         rate = loading_rate(binary, Path(name) / "loading")
-        rows = measure(binary, Path(name), arguments)
-    version = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
+        rows = measure(binary, peer, Path(name), arguments)
+    version = etcd_version(peer)
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, with an fsync of {fsync:.2f} ms, "
         f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. Of {arguments.rounds} rounds of {arguments.seconds} "

@@ -11,7 +11,8 @@ A planned transfer has no moment at which it begins to hurt: what counts is the 
 it, and how many writes failed.
 
 Usage: failover.py QUORATE [--times 50] [--election-ms 500] [--only quorate|etcd] [--before QUORATE] [--json FILE]
-[--write FILE.md] [--keep FOLDER]. Needs etcd on the PATH. Standard library only. Fifty times take about six minutes.
+[--write FILE.md] [--keep FOLDER]. Standard library only. Fifty times take about six minutes. ETCD=/path/to/etcd names an etcd;
+without, one is built with Go.
 
 With --before, another build of Quorate takes the place of etcd. With --election-ms 0 each has its own defaults.
 """
@@ -30,9 +31,12 @@ import socket
 import subprocess
 import sys
 import tempfile
+import textwrap
 import threading
 import time
 from pathlib import Path
+
+from tables import WIDTH
 
 NODES = (0, 1, 2)
 HEARTBEAT_MS, ELECTION_MS = 100, 500
@@ -48,6 +52,8 @@ LIMIT_S = 30
 SETTLE_S = 10
 TICKS = os.sysconf("SC_CLK_TCK")
 MARK = "failover"
+# Knows the versions of the peers, and how they are built.
+PREPARE = str(Path(__file__).resolve().parent.parent / "tests/differential/prepare")
 
 
 def free_ports(count):
@@ -59,6 +65,32 @@ def free_ports(count):
     for each in sockets:
         each.close()
     return ports
+
+
+def peer_program(name, cache):
+    """The program that the environment names, or the peer's release that Quorate is held against, which is built once in
+    `cache`; nothing without a Go toolchain."""
+    named = os.environ.get(name.upper())
+    if named:
+        return named
+    if shutil.which("go") is None and not list(cache.glob(f"{name}-v*")):
+        return None
+    cache.mkdir(exist_ok=True)
+    build = f'cache=$1 && . "$2" && prepare_{name} >&2 && echo "${name.upper()}"'
+    built = subprocess.run(["bash", "-euc", build, "-", str(cache), PREPARE], check=True, stdout=subprocess.PIPE, text=True)
+    return built.stdout.strip()
+
+
+def etcd_program(quorate):
+    """The etcd to measure beside the program `quorate`."""
+    program = peer_program("etcd", Path(quorate).parent / "bench")
+    if program is None:
+        raise SystemExit("etcd is built with Go, which is not on the PATH: install it, or set ETCD=/path/to/etcd")
+    return program
+
+
+def etcd_version(program):
+    return subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
 
 
 def write_into(file, found, mark):
@@ -227,8 +259,9 @@ class Quorate(System):
 class Etcd(System):
     name = "etcd"
 
-    def __init__(self, folder, election_ms=ELECTION_MS):
+    def __init__(self, folder, program, election_ms=ELECTION_MS):
         super().__init__(folder, election_ms)
+        self.program = program
         ports = free_ports(6)
         self.clients, self.peers = ports[:3], ports[3:]
 
@@ -236,7 +269,7 @@ class Etcd(System):
         members = ",".join(f"n{each}=http://127.0.0.1:{self.peers[each]}" for each in NODES)
         client, peer = f"http://127.0.0.1:{self.clients[number]}", f"http://127.0.0.1:{self.peers[number]}"
         self.spawn(number, [
-            "etcd", "--name", f"n{number}", "--data-dir", str(self.folder / f"etcd-{number}"),
+            self.program, "--name", f"n{number}", "--data-dir", str(self.folder / f"etcd-{number}"),
             "--listen-client-urls", client, "--advertise-client-urls", client,
             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", members,
             "--heartbeat-interval", str(HEARTBEAT_MS), "--election-timeout", str(self.election_ms), "--pre-vote",
@@ -431,7 +464,7 @@ def table(results):
     return "\n".join(lines)
 
 
-def text(results, arguments):
+def text(results, arguments, etcd):
     """What stands in the documentation."""
     timing = "each with its own defaults"
     if arguments.election_ms:
@@ -439,9 +472,9 @@ def text(results, arguments):
         timing = f"heartbeats of {HEARTBEAT_MS} ms, elections after a silence of {silence}"
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, three nodes each, "
-        f"{arguments.times} times each, {timing}."
+        f"{f'beside etcd {etcd_version(etcd)}, ' if etcd else ''}{arguments.times} times each, {timing}."
     )
-    found = f"{setting}\n\n{table(results)}"
+    found = f"{textwrap.fill(setting, WIDTH)}\n\n{table(results)}"
     if arguments.idle:
         used = ", ".join(f"{each['idle']:.0f} ms ({name})" for name, each in results.items())
         found += f"\n\nThree idle nodes use this much processor time a second: {used}."
@@ -461,10 +494,9 @@ def main():
     parser.add_argument("--keep", metavar="FOLDER", help="where the logs of the nodes are to stay")
     arguments = parser.parse_args()
     has_etcd = arguments.only != "quorate" and not arguments.before
-    if has_etcd and shutil.which("etcd") is None:
-        raise SystemExit("etcd is not on the PATH: apt-get install etcd-server")
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
+    etcd = etcd_program(binary) if has_etcd else None
     systems = []
     # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
     with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
@@ -474,8 +506,8 @@ def main():
                 systems.append(Quorate(folder, binary, arguments.election_ms))
             if arguments.before:
                 systems.append(Quorate(folder, os.path.abspath(arguments.before), arguments.election_ms, name="before"))
-            if has_etcd:
-                systems.append(Etcd(folder, arguments.election_ms or ELECTION_MS))
+            if etcd:
+                systems.append(Etcd(folder, etcd, arguments.election_ms or ELECTION_MS))
             results = measure(systems, arguments.times, arguments.idle)
         finally:
             for system in systems:
@@ -484,7 +516,7 @@ def main():
                 os.makedirs(arguments.keep, exist_ok=True)
                 for log in folder.glob("*.log"):
                     shutil.copy(log, arguments.keep)
-    found = text(results, arguments)
+    found = text(results, arguments, etcd)
     print(found)
     if arguments.json:
         setting = {"times": arguments.times, "heartbeat_ms": HEARTBEAT_MS, "election_ms": arguments.election_ms}

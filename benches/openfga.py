@@ -1,36 +1,22 @@
-"""An OpenFGA to be measured beside: its binary, the Postgres that it has its data in, and a copy of Quorate's own store in it. A
-part of side_by_side.py.
+"""An OpenFGA to be measured beside: the Postgres that it has its data in, and a copy of Quorate's own store in it. A part of
+side_by_side.py.
 
 Its caches are on, though they are off by default: with them it answers for ten seconds what it once read.
 """
 
 from __future__ import annotations
 
-import os
-import shutil
 import socket
 import subprocess
 from pathlib import Path
 
 from failover import KEY, System, free_ports, wait_for
-from spicedb import PREPARE, Postgres
+from spicedb import Postgres
 
 # Off by default.
 CACHES = ("check-query-cache-enabled", "check-iterator-cache-enabled", "cache-controller-enabled")
 # Copying a large store takes it minutes.
 PATIENCE_S = 1800
-
-
-def binary(cache: Path) -> str | None:
-    """The OpenFGA that is named, or the one that Quorate is held against, which is built once; nothing without a Go toolchain."""
-    named = os.environ.get("OPENFGA")
-    if named:
-        return named
-    if shutil.which("go") is None and not list(cache.glob("openfga-v*")):
-        return None
-    build = 'cache=$1 && . "$2" && prepare_openfga >&2 && echo "$OPENFGA"'
-    built = subprocess.run(["bash", "-euc", build, "-", str(cache), PREPARE], check=True, stdout=subprocess.PIPE, text=True)
-    return built.stdout.strip()
 
 
 class OpenFGA(System):

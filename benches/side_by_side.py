@@ -27,7 +27,7 @@ import openfga
 import spicedb
 import tables
 import upkeep
-from failover import KEY, NODES, Quorate, call, end_on_signals, wait_for, write_into
+from failover import KEY, NODES, Quorate, call, end_on_signals, peer_program, wait_for, write_into
 
 MARK = "measured"
 # Words that go with no smaller data: see `quorate bench`.
@@ -151,7 +151,8 @@ class Bench:
 
     def load(self, system):
         """Puts the data in. How long it took, of relationships that went in by imports."""
-        words = ["--seconds", "3", "--warm-up", "100ms", "--clients", "1", "--workload", "flat"]
+        # Only these answers must have the data at once.
+        words = ["--seconds", "1", "--warm-up", "100ms", "--clients", "1", "--consistency", "full", "--workload", "flat"]
         loaded = self.ask(system, self.command(system) + words)
         if "failed" in loaded:
             raise SystemExit(f"{system.name} could not be loaded: {loaded['failed']}")
@@ -224,8 +225,8 @@ def load(bench, systems):
         if name in systems:
             before = upkeep.memory(systems[name])
             loaded = bench.load(systems[name])
-            if name == "spicedb" and systems[name].postgres:
-                systems[name].postgres.settle()
+            if name == "spicedb":
+                systems[name].settle()
             upkeep.calm(systems.values(), patience_s=20)
             found[name] = {"loaded": loaded, "memory_before": before, "memory": upkeep.memory(systems[name])}
     disk["loaded"] = upkeep.disk(folder)
@@ -308,11 +309,11 @@ def main():
     binary = os.path.abspath(arguments.quorate)
     cache = Path(binary).parent / "bench"
     cache.mkdir(exist_ok=True)
-    program, postgres = arguments.spicedb != "none" and spicedb.binary(cache), spicedb.postgres_programs()
+    program, postgres = arguments.spicedb != "none" and peer_program("spicedb", cache), spicedb.postgres_programs()
     if program and arguments.spicedb == "postgres" and postgres is None:
         raise SystemExit("there is no Postgres: apt-get install postgresql, or with --spicedb memory do without")
     # Not built for nothing: it is asked in rows of its own.
-    other = arguments.openfga != "none" and wanted(OPENFGA, arguments) and openfga.binary(cache)
+    other = arguments.openfga != "none" and wanted(OPENFGA, arguments) and peer_program("openfga", cache)
     systems, pace = {}, Pace(arguments.seconds, arguments.minutes, 0)
     # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
     with tempfile.TemporaryDirectory(dir=cache) as folder:

@@ -1,4 +1,4 @@
-"""A SpiceDB to be measured beside: its binary, and the Postgres that it has its data in. A part of side_by_side.py.
+"""A SpiceDB to be measured beside, and the Postgres that it has its data in. A part of side_by_side.py.
 
 SpiceDB can keep its data in memory, but then looks for relationships by going through all of a type and a relation: with a
 hundred thousand relationships a check takes it many milliseconds, which is no measure of anything that is used. So it gets a
@@ -14,26 +14,15 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 from failover import KEY, System, free_ports, wait_for
 
-# Knows the version, and how it is built.
-PREPARE = str(Path(__file__).resolve().parent.parent / "tests/differential/prepare")
 # The most that a SpiceDB without a database is asked about.
 IN_MEMORY = 10_000
-
-
-def binary(cache):
-    """The SpiceDB that is named, or the one that Quorate is held against, which is built once; nothing without a Go toolchain."""
-    named = os.environ.get("SPICEDB")
-    if named:
-        return named
-    if shutil.which("go") is None and not list(cache.glob("spicedb-v*")):
-        return None
-    build = 'cache=$1 && . "$2" && prepare_spicedb >&2 && echo "$SPICEDB"'
-    built = subprocess.run(["bash", "-euc", build, "-", str(cache), PREPARE], check=True, stdout=subprocess.PIPE, text=True)
-    return built.stdout.strip()
+# By default it answers from one revision for five seconds, and for a tenth of that longer from either that one or the next.
+STALE_S = 5.5
 
 
 def postgres_programs():
@@ -135,6 +124,13 @@ class SpiceDB(System):
 
     def pids(self):
         return super().pids() + (self.postgres.pids() if self.postgres else [])
+
+    def settle(self):
+        """Returns when no answer can be from before this call. One that is fresh does not show that of the next."""
+        fresh_at = time.monotonic() + STALE_S
+        if self.postgres:
+            self.postgres.settle()
+        time.sleep(max(0.0, fresh_at - time.monotonic()))
 
     def most(self):
         """How many relationships it should have at most."""

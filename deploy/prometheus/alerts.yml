@@ -63,6 +63,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not confirmed its state with the leader for five seconds."
           runbook_url: docs/runbook.md#a-follower-lags
+      - alert: QuorateNoReadLease
+        expr: quorate_read_lease_expected > quorate_read_lease_held
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has no read lease, so its fully consistent reads ask the leader."
+          runbook_url: docs/runbook.md#a-node-has-no-read-lease
+      - alert: QuorateHoldersDelayWrites
+        expr: sum(increase(quorate_read_leases_given_up_total[30m])) > 3
+        labels: { severity: ticket }
+        annotations:
+          summary: Holders of read leases keep falling silent or behind, and each time all writes wait for seconds.
+          runbook_url: docs/runbook.md#writes-wait-for-holders-of-read-leases
+      - alert: QuorateHoldersSlow
+        expr: histogram_quantile(0.9, sum by (le) (rate(quorate_stable_write_wait_seconds_bucket[5m]))) > 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: Writes wait for holders of read leases for longer than distance explains.
+          runbook_url: docs/runbook.md#writes-wait-for-holders-of-read-leases
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(quorate_log_sync_seconds_bucket[5m])) > 0.1
         for: 5m

@@ -113,13 +113,17 @@ struct Run {
     /// KiB that pass from one region to a node in another each second; as many as there are, unless given.
     #[arg(long, value_name = "KIB", requires = "regions", value_parser = clap::value_parser!(u64).range(1..))]
     narrow: Option<u64>,
+    /// The regions, counted from 1 and with commas, whose nodes hold read leases. Faults switch that off and on.
+    #[arg(long, value_delimiter = ',', value_name = "REGION", requires = "regions", conflicts_with = "earlier")]
+    local_reads: Vec<usize>,
     /// Seconds in which nobody asks anything, before the load and after it; then every node must serve.
     #[arg(long, default_value_t = 0)]
     idle: u64,
     /// The bug that the binary is asked to have; it must be built with such bugs.
     #[arg(long)]
     mutant: Option<String>,
-    /// What must be seen for a run to be valid: nothing, or as much as a quick run, one of a release or a soak must have.
+    /// What must be seen for a run to be valid: nothing, or as much as a quick run, one of a release, a soak, or one with
+    /// writes that wait for distant regions must have.
     #[arg(long, default_value = "none")]
     expect: Expect,
 }
@@ -130,6 +134,7 @@ enum Expect {
     Quick,
     Release,
     Soak,
+    Distant,
 }
 
 fn main() -> ExitCode {
@@ -168,6 +173,7 @@ fn again(folder: &Path, lies: usize, expect: Option<Expect>) -> ExitCode {
             learners: settings.learners,
             apart: 0,
             is_far: !settings.regions.is_empty(),
+            has_local_reads: !settings.local_reads.regions.is_empty(),
             has_edges: !record.edges.is_empty(),
             has_source: !record.rows.is_empty(),
         };
@@ -203,6 +209,8 @@ async fn start(arguments: Run) -> ExitCode {
     let has_source = arguments.connectors > 0;
     let only_quick = arguments.faults.is_none() && matches!(arguments.expect, Expect::Quick);
     faults.retain(|kind| kind.min_edges() <= usize::from(arguments.edges) && (has_source || !kind.is_of_connectors()));
+    let has_local_reads = !arguments.local_reads.is_empty();
+    faults.retain(|kind| has_local_reads || !kind.needs_local_reads());
     faults.retain(|kind| {
         (kind.is_quick() || !only_quick) && (arguments.earlier.is_none() || !kind.needs_present_nodes())
     });
@@ -211,7 +219,14 @@ async fn start(arguments: Run) -> ExitCode {
     for line in ground.not_tested() {
         eprintln!("not tested here: {line}");
     }
-    let regions = Regions { at_ms: arguments.regions, link_kib: arguments.narrow };
+    let regions = Regions { at_ms: arguments.regions, link_kib: arguments.narrow, local_reads: arguments.local_reads };
+    let nodes = 1..=usize::from(arguments.voters + arguments.learners);
+    let is_empty = |region: &&usize| nodes.clone().all(|node| regions.of(node) != Some(**region));
+    if let Some(region) = regions.local_reads.iter().find(is_empty) {
+        return no_run(&format!(
+            "--local-reads: no node is in region {region}; they count from 1, in the order of --regions"
+        ));
+    }
     if let (true, Err(why)) = (regions.are_apart(), &ground.queues) {
         return no_run(&format!("nodes cannot be far apart here: {why}"));
     }
@@ -235,6 +250,7 @@ async fn start(arguments: Run) -> ExitCode {
         learners: usize::from(arguments.learners),
         apart: arguments.apart,
         is_far: regions.are_apart(),
+        has_local_reads,
         has_edges,
         has_source,
     };
@@ -336,6 +352,8 @@ struct Extent {
     apart: u64,
     /// Whether nodes are far apart.
     is_far: bool,
+    /// Whether regions have local reads.
+    has_local_reads: bool,
     /// Whether there are edges.
     has_edges: bool,
     /// Whether there are connectors.
@@ -350,8 +368,9 @@ fn thresholds(expect: Expect, extent: &Extent, ground: &Capabilities, faults: &[
         Expect::Quick => (10, 200, 1, 5, 60),
         Expect::Release => (110, 550, 8, 27, 330),
         Expect::Soak => (110, 550, 8, 0, 330),
+        Expect::Distant => (10, 200, 1, 5, 30),
     };
-    let Extent { seconds, voters, learners, apart, is_far, has_edges, has_source } = *extent;
+    let Extent { seconds, voters, learners, apart, is_far, has_local_reads, has_edges, has_source } = *extent;
     let (by_kind, least_of_all) = if apart == 0 {
         (least(seconds, voters, ground, faults), least_faults(seconds, voters, ground, faults))
     } else {
@@ -378,6 +397,9 @@ fn thresholds(expect: Expect, extent: &Extent, ground: &Capabilities, faults: &[
         conditional: seconds / 2,
         removals: seconds / 5,
         late_packets: if is_far { seconds * 10 } else { 0 },
+        reads_by_lease: if has_local_reads { seconds * 5 } else { 0 },
+        early_answers: if has_local_reads { seconds / 2 } else { 0 },
+        lost_leases: if has_local_reads && faults.contains(&FaultKind::HolderCut) { seconds / 120 } else { 0 },
         elsewhere: seconds,
         by_learners: if learners > 0 { seconds * 2 } else { 0 },
         by_edges: if has_edges { seconds * 5 } else { 0 },

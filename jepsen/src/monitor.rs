@@ -1,11 +1,12 @@
 //! Monitors nodes, edges and connectors during a run: what they have applied, whether they run, and whether any part of
 //! them panicked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::cluster::{Node, NodeStatus};
+use crate::check::LocalReads;
+use crate::cluster::{LeaseStatus, Node, NodeStatus};
 use crate::history::{ChainSample, Incident, IncidentKind, ResourceUsage};
 use crate::workload::RunContext;
 
@@ -34,6 +35,10 @@ struct ProcessStatus {
     nodes: Vec<LastLook>,
     /// The nodes that were fenced when they last answered.
     fenced: BTreeSet<usize>,
+    /// What each node last said of its read lease.
+    leases: BTreeMap<usize, LeaseStatus>,
+    reads_by_lease: u64,
+    lost_leases: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -75,6 +80,9 @@ impl Monitor {
         let mut watched = self.watched.lock().expect("nothing panics while it holds what was watched");
         for (number, status) in &statuses {
             watched.note_fence(time, *number, status.is_fenced);
+            if let Some(lease) = status.local_reads {
+                watched.note_lease(*number, lease);
+            }
         }
         drop(watched);
         let samples = statuses.into_iter().map(|(node, status)| ChainSample {
@@ -100,6 +108,12 @@ impl Monitor {
         self.watched.lock().expect("nothing panics while it holds what was watched").footprints.clone()
     }
 
+    /// What was seen of the local reads of these regions so far.
+    pub(crate) fn local_reads(&self, regions: Vec<usize>) -> LocalReads {
+        let watched = self.watched.lock().expect("nothing panics while it holds what was watched");
+        LocalReads { regions, reads_by_lease: watched.reads_by_lease, lost_leases: watched.lost_leases }
+    }
+
     /// The ends, panics and differences so far.
     pub(crate) fn endings(&self) -> Vec<Incident> {
         self.watched.lock().expect("nothing panics while it holds what was watched").endings.clone()
@@ -120,6 +134,13 @@ impl ProcessStatus {
             files,
         });
         self.footprints.extend(seen);
+    }
+
+    fn note_lease(&mut self, number: usize, lease: LeaseStatus) {
+        let last = self.leases.insert(number, lease).unwrap_or_default();
+        // A new process counts from 0.
+        self.reads_by_lease += lease.reads.checked_sub(last.reads).unwrap_or(lease.reads);
+        self.lost_leases += u64::from(last.is_held && lease.is_missing);
     }
 
     fn note_fence(&mut self, time: u64, number: usize, is_fenced: bool) {
@@ -156,6 +177,15 @@ impl ProcessStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn local_reads_are_added_up_over_processes_and_a_lease_is_lost_once() {
+        let mut watched = ProcessStatus::default();
+        for (is_held, reads) in [(false, 0), (true, 30), (true, 50), (false, 60), (false, 0), (true, 5)] {
+            watched.note_lease(2, LeaseStatus { is_held, is_missing: !is_held, reads });
+        }
+        assert_eq!((watched.reads_by_lease, watched.lost_leases), (65, 1));
+    }
 
     #[test]
     fn an_end_is_noted_once_and_so_is_each_panic() {

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::check::{Property, Record, RecordError, Settings, Thresholds, verify};
+use crate::check::{LocalReads, Property, Record, RecordError, Settings, Thresholds, verify};
 use crate::cluster::{Capabilities, Cluster, ClusterError, NodeStatus, Plan, Postgres, Regions, SourceLocation};
 use crate::history::{FaultKind, FaultRecord, LogEntry, Operation, Outcome, Request, Row, Store, Trail};
 use crate::monitor::Monitor;
@@ -182,6 +182,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let _stop = stage.stop.clone().drop_guard();
     let mut captures = capture_logs(&stage);
     workload::set_up(&stage).await.map_err(RunError::SetUp)?;
+    cluster.begin_local_reads().await?;
     cluster.settled().await?;
     let source = (options.connectors > 0).then(|| source(&stage, options, database.clone())).transpose();
     let source = source.map_err(|error| RunError::SetUp(format!("no source can be written: {error}")))?;
@@ -259,6 +260,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         begun_ms,
         clock_error_ms,
         late_packets,
+        local_reads: lookout.local_reads(options.regions.local_reads.clone()),
         seconds,
         versions,
         not_tested,
@@ -323,6 +325,7 @@ fn settings(options: &Options) -> Settings {
         expired_grace_ms: EXPIRED_GRACE_MS,
         regions: options.regions.at_ms.clone(),
         late_packets: 0,
+        local_reads: LocalReads { regions: options.regions.local_reads.clone(), ..LocalReads::default() },
         versions: options.versions.clone(),
         is_mixed: options.earlier.is_some(),
         mutant: options.mutant.clone(),

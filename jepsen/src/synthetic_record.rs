@@ -3,6 +3,7 @@
 
 mod backup;
 mod edges_and_sources;
+mod local_reads;
 mod lookup;
 mod qualifiers;
 mod schema_versions;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::check::{Record, Settings, Thresholds};
+use crate::check::{LocalReads, Record, Settings, Thresholds};
 use crate::history::{
     Answer, ChainSample, Failure, Floor, FloorsInForce, LogEntry, Mode, Operation, Outcome, Qualifiers, ReadMetadata,
     Relationship, Request, ResourceUsage, Row, Store, Token, Update, WatchSession, Workload, Write,
@@ -41,6 +42,13 @@ struct Slot {
     end: u64,
 }
 
+impl Slot {
+    /// The node that is asked.
+    fn node(self) -> usize {
+        (self.index % 3) as usize + 1
+    }
+}
+
 /// The progress of a process in a chain of steps.
 #[derive(Clone, Default)]
 struct Chain {
@@ -63,10 +71,26 @@ struct Simulation {
     /// All floors that ever were in force.
     floors: Vec<FloorsInForce>,
     names: u64,
+    /// With local reads: the ends of linearizable operations, each with the place of the oldest state that explains it.
+    shown: Option<Vec<(u64, usize)>>,
 }
 
 /// A record without a fault. The same for the same seed.
 pub(crate) fn clean(seed: u64, operations_each: usize) -> Record {
+    generate(seed, operations_each, false)
+}
+
+/// The same, of a cluster with local reads.
+pub(crate) fn with_local_reads(seed: u64, operations_each: usize) -> Record {
+    let mut record = generate(seed, operations_each, true);
+    local_reads::name_regions(&mut record.settings);
+    if let Some(elsewhere) = &mut record.elsewhere {
+        local_reads::name_regions(&mut elsewhere.settings);
+    }
+    record
+}
+
+fn generate(seed: u64, operations_each: usize, has_local_reads: bool) -> Record {
     let mut random = StdRng::seed_from_u64(seed);
     let mut slots = Vec::new();
     for process in 1..=PROCESSES {
@@ -94,9 +118,12 @@ pub(crate) fn clean(seed: u64, operations_each: usize) -> Record {
         chains: BTreeMap::new(),
         floors: vec![FloorsInForce { since: 0, floors: BTreeMap::new() }],
         names: 0,
+        shown: has_local_reads.then(Vec::new),
     };
     simulation.set_up();
     slots.into_iter().for_each(|slot| simulation.operate(slot));
+    // What follows is of one client, and shows nothing more of local reads.
+    simulation.shown = None;
     // Not in all of them: every lie in a record costs another verdict of the whole.
     if seed.is_multiple_of(4) {
         simulation.roll_out();
@@ -162,7 +189,10 @@ impl Simulation {
 
     fn push(&mut self, slot: Slot, workload: Workload, request: Request, outcome: Outcome) {
         let Slot { index, process, start, end, .. } = slot;
-        let node = (index % 3) as usize + 1;
+        let node = slot.node();
+        if request.mode().is_none() && !matches!(outcome, Outcome::Info(_)) {
+            self.show(slot, self.states.len() - 1);
+        }
         let store = Store::Default;
         self.operations.push(Operation { index, process, workload, node, store, start, end, request, outcome });
     }
@@ -376,8 +406,18 @@ impl Simulation {
         }
     }
 
-    /// A random state that the promise and the floors of these types allow.
-    fn state(&mut self, slot: Slot, mode: Mode, kinds: &[&str]) -> (u64, State, ActiveSchemas) {
+    /// A random state that the promise allows, for a read that is no check.
+    fn state(&mut self, slot: Slot, mode: Mode) -> (u64, State, ActiveSchemas) {
+        let chosen = self.place(slot, mode, &[]);
+        if mode == Mode::Full {
+            self.show(slot, chosen);
+        }
+        let (index, _, state, active_schemas) = &self.states[chosen];
+        (*index, state.clone(), active_schemas.clone())
+    }
+
+    /// The place of a random state that the promise and the floors of these types allow.
+    fn place(&mut self, slot: Slot, mode: Mode, kinds: &[&str]) -> usize {
         let since = |age_ms: u64| {
             let time = slot.start.saturating_sub(age_ms * MS);
             self.states.iter().rposition(|(_, since, _, _)| *since <= time).unwrap_or_default()
@@ -385,7 +425,7 @@ impl Simulation {
         let last = self.states.len() - 1;
         let reached = |least: u64| self.states.iter().position(|(index, ..)| *index >= least).unwrap_or(last);
         let asked = match mode {
-            Mode::Full => last,
+            Mode::Full => self.oldest_linearizable(slot),
             Mode::Exact(token) => reached(token.index),
             Mode::Fresh(token) => reached(token.index).max(since(CEILING_MS)),
             Mode::Stale(ms) => since(ms),
@@ -393,27 +433,35 @@ impl Simulation {
             Mode::Minimal | Mode::Past(_) => since(CEILING_MS),
         };
         let floors = self.floors_of(kinds).into_iter().map(|(_, floor)| match floor {
-            Floor::Full => last,
+            Floor::Full => self.oldest_linearizable(slot),
             Floor::Stale(ms) => since(ms),
         });
         let first = floors.fold(asked, usize::max);
-        let chosen = if matches!(mode, Mode::Exact(_)) { first } else { self.random.random_range(first..=last) };
-        let (index, _, state, active_schemas) = &self.states[chosen];
-        (*index, state.clone(), active_schemas.clone())
+        if matches!(mode, Mode::Exact(_)) { first } else { self.random.random_range(first..=last) }
     }
 
     fn check(&mut self, slot: Slot, workload: Workload, mode: Mode, questions: &[&str]) -> u64 {
         let questions: Vec<Relationship> = questions.iter().map(|text| Relationship::of(text)).collect();
         let kinds: Vec<&str> = questions.iter().map(|question| question.kind.as_str()).collect();
-        let (index, state, active_schemas) = self.state(slot, mode, &kinds);
+        let chosen = self.place(slot, mode, &kinds);
+        let index = self.states[chosen].0;
         // Only expirations depend on the time of the question.
         let time = (workload == Workload::Expiration).then_some(BEGUN_MS + slot.at / MS);
-        let said = questions.iter().map(|question| {
-            let terms = Qualifiers { time, ..question.terms };
-            let rules = Rules::version(active_schemas.of_check(question));
-            decide(&state, rules, &Relationship { terms, ..question.clone() })
-        });
-        let said: Vec<Decision> = said.collect();
+        let decisions = |place: usize| -> Vec<Decision> {
+            let (_, _, state, active_schemas) = &self.states[place];
+            let decision = |question: &Relationship| {
+                let terms = Qualifiers { time, ..question.terms };
+                let rules = Rules::version(active_schemas.of_check(question));
+                decide(state, rules, &Relationship { terms, ..question.clone() })
+            };
+            questions.iter().map(decision).collect()
+        };
+        let said = decisions(chosen);
+        let has_full_floor = self.floors_of(&kinds).iter().any(|(_, floor)| *floor == Floor::Full);
+        if self.shown.is_some() && (mode == Mode::Full || has_full_floor) {
+            let unchanged_since = (0..chosen).rfind(|place| decisions(*place) != said).map_or(0, |place| place + 1);
+            self.show(slot, unchanged_since);
+        }
         let conditional = (0..said.len()).filter(|at| said[*at] == Decision::Conditional).collect();
         let is_floor = |(_, floor): &(String, Floor)| {
             let weaker = !matches!((mode, floor), (Mode::Stale(ms), Floor::Stale(least)) if ms <= *least);
@@ -428,7 +476,8 @@ impl Simulation {
     }
 
     fn content_check(&mut self, slot: Slot, workload: Workload, question: &str) -> u64 {
-        let (index, state, active_schemas) = self.state(slot, Mode::Full, &[]);
+        // It asks the leader, on every node.
+        let (index, state, active_schemas) = self.state(Slot { index: 0, ..slot }, Mode::Full);
         let question = Relationship::of(question);
         let rules = Rules::version(active_schemas.of_check(&question));
         let allowed = vec![decide(&state, rules, &question) == Decision::Allowed];
@@ -438,7 +487,7 @@ impl Simulation {
     }
 
     fn list(&mut self, slot: Slot, workload: Workload, mode: Mode, kind: &str, id: Option<String>) {
-        let (index, state, _) = self.state(slot, mode, &[]);
+        let (index, state, _) = self.state(slot, mode);
         let relationships: Vec<Relationship> = state.list(kind, id.as_deref()).into_iter().collect();
         let index = (!relationships.is_empty()).then_some(index);
         let outcome = Outcome::Ok(Answer::Listed { index, beside: ReadMetadata::default(), relationships });
@@ -491,6 +540,7 @@ fn settings(seed: u64) -> Settings {
         expired_grace_ms: GRACE_MS,
         regions: vec![],
         late_packets: 0,
+        local_reads: LocalReads::default(),
         versions: vec![],
         is_mixed: false,
         mutant: None,

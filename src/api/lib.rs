@@ -47,4 +47,5 @@ mod shortcut;
 mod store_selector;
 #[cfg(test)]
 mod tests;
+mod write_coalescing;
 mod write_outcome;

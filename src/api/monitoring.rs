@@ -82,6 +82,7 @@ async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
             METRICS.member_lag.get_or_create(&MemberLabels { member: member.node_id }).set(gauge(lag));
         }
     }
+    observe_leases(&status);
     // An unknown age must not appear as 0.
     METRICS.state_age.set(status.state_age.map_or(f64::NAN, seconds));
     for (part, bytes) in [
@@ -103,6 +104,18 @@ async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     let compared = Some(findings.compared_at).filter(|at| *at > 0);
     let age = compared.map(|at| Duration::from_millis(wall_clock().0.saturating_sub(at)));
     METRICS.sources.comparison_age.set(age.map_or(f64::NAN, seconds));
+}
+
+fn observe_leases(status: &ClusterStatus) {
+    let (metrics, own) = (&METRICS.local_reads, status.local_reads.as_ref());
+    let is_held = own.is_some_and(|own| own.lease.is_some());
+    metrics.lease_held.set(i64::from(is_held));
+    metrics.lease_expected.set(i64::from(is_held || own.is_some_and(|own| own.lease_missing.is_some())));
+    metrics.holder_lag.clear();
+    for (member, applied) in own.into_iter().flat_map(|own| &own.awaited) {
+        let lag = status.committed.index().saturating_sub(applied.index());
+        metrics.holder_lag.get_or_create(&MemberLabels { member: *member }).set(gauge(lag));
+    }
 }
 
 fn gauge(value: u64) -> i64 {

@@ -21,6 +21,9 @@ const LATE_MS: u64 = 10_000;
 /// elect another one.
 const UNHEARD_MS: u64 = 5_000;
 
+/// A node has been without its read lease for longer than an election, or one stall, explains.
+const LEASE_MISSING_MS: u64 = 10_000;
+
 /// The kind of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
@@ -48,6 +51,8 @@ pub enum ProblemKind {
     NodeFaulted,
     /// The state of a member is old.
     NodeLate,
+    /// A member in a region with local reads has no read lease.
+    NoReadLease,
     /// A member warns of something, such as a snapshot that fails.
     NodeWarns,
     /// The changes of a source do not arrive.
@@ -80,6 +85,7 @@ impl ProblemKind {
             Self::NodeEmpty => ("NODE_EMPTY", "a-disk-is-corrupt", false),
             Self::NodeFaulted => ("NODE_FAULTED", "a-node-is-down", false),
             Self::NodeLate => ("NODE_LATE", "a-follower-lags", false),
+            Self::NoReadLease => ("NO_READ_LEASE", "a-node-has-no-read-lease", false),
             Self::NodeWarns => ("NODE_WARNS", "a-node-of-another-version-warns", false),
             Self::SourceStalled => ("SOURCE_STALLED", "a-source-has-stalled", true),
             Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
@@ -262,7 +268,12 @@ fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Pr
             (_, Some(age)) if age >= LATE_MS && commits => {
                 (ProblemKind::NodeLate, format!("is behind: its state is {} s old", age / 1_000))
             }
-            _ => return None,
+            _ => {
+                let missing =
+                    said.local_reads.as_ref()?.lease_missing_ms.filter(|ms| *ms >= LEASE_MISSING_MS && commits)?;
+                let effect = "its fully consistent reads ask the leader";
+                (ProblemKind::NoReadLease, format!("has had no read lease for {} s: {effect}", missing / 1_000))
+            }
         },
     };
     Some(kind.about_node(id, message))
@@ -291,6 +302,8 @@ pub(crate) fn source_problems(sources: &SourceSummary) -> impl Iterator<Item = P
 
 #[cfg(test)]
 mod tests {
+    use quorate_wire::quorate::v1::LocalReads;
+
     use super::ProblemKind::*;
     use super::*;
 
@@ -321,6 +334,10 @@ mod tests {
         let empty = || Some(StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() });
         let warns = || Some(StatusResponse { warnings: vec!["no snapshot".to_owned()], ..said(3, State::Follower) });
         let unheard = || Some(StatusResponse { confirmed_ms: Some(UNHEARD_MS), ..said(1, State::Leader) });
+        let without_lease = |ms| {
+            let local_reads = Some(LocalReads { lease_missing_ms: Some(ms), ..LocalReads::default() });
+            Some(StatusResponse { local_reads, ..said(3, State::Follower) })
+        };
         let tight = (NoReserve, None);
         for (each, expected) in [
             (vec![leader(), follower(2), follower(3)], vec![]),
@@ -332,6 +349,12 @@ mod tests {
             (vec![leader(), follower(2), None, follower(4), follower(5)], vec![(NoAnswer, Some(3))]),
             (vec![leader(), follower(2), empty()], vec![tight, (NodeEmpty, Some(3))]),
             (vec![leader(), follower(2), late()], vec![(NodeLate, Some(3))]),
+            (vec![leader(), follower(2), without_lease(LEASE_MISSING_MS - 1)], vec![]),
+            (vec![leader(), follower(2), without_lease(LEASE_MISSING_MS)], vec![(NoReadLease, Some(3))]),
+            (
+                vec![None, follower(2), without_lease(LEASE_MISSING_MS)],
+                vec![tight, (NoLeader, None), (NoAnswer, Some(1))],
+            ),
             (vec![leader(), follower(2), Some(said(3, State::Fenced))], vec![tight]),
             (vec![leader(), follower(2), differs()], vec![(StatesDiffer, None)]),
             (vec![leader(), follower(2), Some(said(3, State::Faulted))], vec![(NodeFaulted, Some(3))]),
@@ -411,7 +434,8 @@ mod tests {
             NoAnswer => NodeEmpty,
             NodeEmpty => NodeFaulted,
             NodeFaulted => NodeLate,
-            NodeLate => NodeWarns,
+            NodeLate => NoReadLease,
+            NoReadLease => NodeWarns,
             NodeWarns => SourceStalled,
             SourceStalled => SourceUnconfirmed,
             SourceUnconfirmed => SourceIncomplete,

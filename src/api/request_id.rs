@@ -59,7 +59,8 @@ fn usable(value: Option<&HeaderValue>) -> Option<HeaderValue> {
 
 fn fresh() -> HeaderValue {
     let id: u128 = rand::random();
-    HeaderValue::try_from(format!("{id:032x}")).expect("hexadecimal digits are a valid header value")
+    let digits: [u8; 32] = std::array::from_fn(|at| b"0123456789abcdef"[(id >> (4 * at)) as usize % 16]);
+    HeaderValue::from_bytes(&digits).expect("hexadecimal digits are a valid header value")
 }
 
 #[cfg(test)]

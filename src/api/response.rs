@@ -103,6 +103,8 @@ impl ResponseTrailers {
 }
 
 fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Option<NodePosition>) {
+    // Otherwise the map grows twice.
+    trailers.reserve(6);
     if let Some(id) = id {
         trailers.insert(REQUEST_ID, id.clone());
         trailers.insert(EARLIER_REQUEST_ID, id.clone());

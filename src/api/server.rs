@@ -58,6 +58,7 @@ use crate::quotas::{Quotas, RequestLimits};
 use crate::response::ResponseMeta;
 use crate::shortcut::{CheckServices, Shortcut};
 use crate::store_selector::{LanguageLookup, languages};
+use crate::write_coalescing::CoalescingConnection;
 use crate::{console, gateway, http1, monitoring};
 
 /// The names in the health service; `""` is the node as a whole. Administration is not included, since it works before
@@ -229,7 +230,7 @@ pub(crate) async fn serve_routes(
         .layer(shortcut)
         .add_routes(routes.clone());
     let stop = shutdown.clone().cancelled_owned();
-    let connections = listeners.grpc.into_stream().map_ok(AuthorityRewriter::new);
+    let connections = listeners.grpc.into_stream().map_ok(AuthorityRewriter::new).map_ok(CoalescingConnection::new);
     let grpc = async { Ok(router.serve_with_incoming_shutdown(connections, stop).await?) };
     let serving = async { tokio::try_join!(grpc, gateway, console, operator).map(|((), (), (), ())| ()) };
     let overdue = async {

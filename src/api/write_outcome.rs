@@ -5,6 +5,7 @@
 //! no part of the call took effect.
 
 use http::HeaderMap;
+use quorate_consistency::UNSTABLE_REVISION;
 use quorate_core::model::Effect;
 use quorate_runtime::request_attributes::noted;
 use tonic::{Code, Status};
@@ -58,6 +59,8 @@ impl WriteCall {
         match stated {
             _ if info.reason == "INTERNAL" => UNKNOWN,
             Some(effect @ (Effect::Partial | Effect::Unknown)) => (effect, ""),
+            // It may be the earlier attempt itself that the holders of read leases lack.
+            None if self.may_be_repeated && info.metadata.contains_key(UNSTABLE_REVISION) => UNKNOWN,
             None if AT_ANY_STEP.contains(&info.reason.as_str()) => match (has_changed_state, self.may_be_repeated) {
                 (true, _) => UNKNOWN,
                 (false, true) => (Effect::None, "nothing was written by this attempt: "),
@@ -111,6 +114,13 @@ mod tests {
             assert_explained(true, error(code), Some(Effect::None), "nothing was written by this attempt: ");
         }
         assert_explained(false, error(ErrorCode::InvalidArgument), Some(Effect::None), "");
+    }
+
+    #[test]
+    fn a_repetition_that_waited_for_the_stable_index_in_vain_has_an_unknown_outcome() {
+        let late = || error(ErrorCode::Unavailable).with(UNSTABLE_REVISION, 7);
+        assert_explained(true, late(), Some(Effect::Unknown), "the outcome of the write is unknown: ");
+        assert_explained(false, late(), Some(Effect::None), "nothing was written: ");
     }
 
     #[test]

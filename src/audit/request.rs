@@ -312,6 +312,9 @@ pub enum AdminRequest {
         #[serde(deserialize_with = "Option::deserialize")]
         home_region: Option<String>,
     },
+    LocalReads {
+        local_reads: Vec<String>,
+    },
     RepairTime {
         dry_run: bool,
     },

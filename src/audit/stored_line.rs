@@ -203,6 +203,8 @@ mod tests {
         {"to":null}
         {"to":2}
         {"dry_run":true}
+        {"local_reads":[]}
+        {"local_reads":["ap","eu"]}
         {"home_region":null}
         {"home_region":"eu"}"#;
 

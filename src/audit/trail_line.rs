@@ -43,7 +43,7 @@ pub enum TrailEvent {
     Enforcement,
     /// A node was admitted or placed, or the members changed.
     Members,
-    /// The feature level, the home region or the log's time was set.
+    /// The feature level, the home region, the regions with local reads or the log's time was set.
     Cluster,
     /// The cluster was founded from a backup, which has the entries up to `index`.
     Restore,

@@ -7,7 +7,7 @@ use quorate_core::model::Revision;
 /// The required freshness of a view. The revisions come from verified zookies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Requirement {
-    /// Linearizable: every write acknowledged before the request began is seen.
+    /// Linearizable: every write acknowledged before the request began is seen, and every later such read sees as much.
     FullyConsistent,
     /// At this revision or later.
     AtLeastAsFresh(Revision),

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt as _, TryFutureExt as _};
 use quorate_core::model::{Error, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
 use quorate_raft::{FeatureLevel, Shadow};
 use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
 
-use crate::{Requirement, Zookie};
+use crate::{LocalView, Requirement, Zookie};
 
 /// The relation of a zookie to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,16 +25,37 @@ pub enum ZookieOrigin {
     Foreign,
 }
 
-/// Provides views that satisfy a requirement.
+/// Provides views that satisfy a requirement. The provided methods are right where no node holds a read lease.
 pub trait ViewSource: Send + Sync {
     /// Returns a view of `store` that satisfies `requirement`. Waits for it until `deadline` if needed, then fails with
-    /// `Unavailable`, `DeadlineExceeded`, `ZookieFromFuture` or `RevisionExpired`.
+    /// `Unavailable`, `DeadlineExceeded`, `ZookieFromFuture` or `RevisionExpired`. A fully consistent view is confirmed
+    /// by the leader, and stable.
     fn view(
         &self,
         store: StoreId,
         requirement: Requirement,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Arc<dyn ReadView>, Error>>;
+
+    /// A fully consistent view that may rest on this node's read lease, and need not be stable yet.
+    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+        self.view(store, Requirement::FullyConsistent, deadline).map_ok(LocalView::Stable).boxed()
+    }
+
+    /// Whether this node knows that every node which may hold a read lease has applied a revision.
+    fn is_stable(&self, _: Revision) -> bool {
+        true
+    }
+
+    /// Waits for that; `false` at the deadline. [`await_stable`](crate::await_stable) has the error for it.
+    fn becomes_stable(&self, _: Revision, _: Instant) -> BoxFuture<'_, bool> {
+        future::ready(true).boxed()
+    }
+
+    /// The revision that has to be stable before anything is reported that was read beside a view until now.
+    fn stored_revision(&self) -> Result<Revision, Error> {
+        Ok(Revision::ZERO)
+    }
 
     /// The floors of `store` that this node has applied: at least all that were set up to the revision of any view that
     /// it has returned.

@@ -7,14 +7,15 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
 use quorate_raft::{
-    AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, PreviousCluster, ReadIndex, Replica, RunningShadows,
-    Shadow, previous_clusters,
+    AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, PreviousCluster, ReadIndex, ReadLeases, Replica,
+    RunningShadows, Shadow, previous_clusters, stored_revision,
 };
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_storage::graph::Graphs;
+use quorate_storage::recent_changes::{RecentChanges, TrackedView};
 use quorate_storage::store::{KeyValues, ReadView, StateStore, StoreCatalog};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -22,7 +23,7 @@ use tracing::Instrument as _;
 
 use crate::replica_age::ReplicaAge;
 use crate::view_source::{ViewSource, ZookieOrigin};
-use crate::{Requirement, Zookie};
+use crate::{LocalView, Requirement, Zookie, await_stable};
 
 /// How long a read waits for a revision before it asks the leader whether that revision exists at all.
 const LOCAL_WAIT: Duration = Duration::from_millis(100);
@@ -41,6 +42,8 @@ pub struct ReplicaViews {
     shadows: Arc<RunningShadows>,
     suspensions: watch::Receiver<Arc<SuspensionHistory>>,
     read_index: ReadIndex,
+    read_leases: Arc<ReadLeases>,
+    recent_changes: Arc<RecentChanges>,
     settings: watch::Receiver<Arc<ClusterSettings>>,
     clock: Arc<dyn WallClock>,
     removed: watch::Receiver<bool>,
@@ -72,6 +75,8 @@ impl ReplicaViews {
             shadows: replica.shadows(),
             suspensions: replica.suspensions(),
             read_index: replica.read_index().clone(),
+            read_leases: Arc::clone(replica.read_leases()),
+            recent_changes: Arc::clone(replica.recent_changes()),
             settings: replica.watch_settings(),
             clock: replica.clock(),
             removed: replica.removed(),
@@ -140,7 +145,8 @@ impl ReplicaViews {
         }
     }
 
-    /// Makes sure that this node has applied everything that was acknowledged before the call.
+    /// Makes sure that this node has applied everything that was acknowledged before the call. Trusts no read lease, and
+    /// waits for no holder of one.
     async fn confirm(&self, deadline: Instant) -> Result<Revision, Error> {
         let asked = BootInstant::now();
         let confirmed = self.read_index.get(deadline).await?;
@@ -181,6 +187,43 @@ impl ReplicaViews {
             }
             Requirement::MinimizeLatency => self.within(self.ceiling, false, deadline).await,
         }
+    }
+
+    /// The revision of a linearizable read of a client. A lease says nothing about the age of the state: awaited writes count
+    /// that from the node's read indexes.
+    async fn local_revision(&self, deadline: Instant) -> Result<Revision, Error> {
+        if let Some(applied) = self.read_leases.local_revision() {
+            METRICS.local_reads.by_lease.inc();
+            return Ok(applied);
+        }
+        METRICS.local_reads.by_read_index.inc();
+        self.revision(Requirement::FullyConsistent, deadline).await
+    }
+
+    /// A view of `store` at the revision that was `found` for `requirement`, after a wait since `begin`.
+    fn view_at(
+        &self,
+        store: StoreId,
+        requirement: Requirement,
+        begin: Instant,
+        found: Result<Revision, Error>,
+    ) -> Result<Arc<dyn ReadView>, Error> {
+        METRICS.freshness_wait.observe(seconds(begin.elapsed()));
+        let revision = match (requirement, found?) {
+            (Requirement::AtExactSnapshot(_), revision) => revision,
+            // Any later state will do, and is needed if the revision expired while the process was paused.
+            (
+                Requirement::FullyConsistent
+                | Requirement::AtLeastAsFresh(_)
+                | Requirement::MaxStaleness { .. }
+                | Requirement::MaxLag(_)
+                | Requirement::MinimizeLatency,
+                revision,
+            ) => revision.max(self.store.oldest()),
+        };
+        // Checked again: the node may have been removed while this read waited.
+        self.is_member()?;
+        Ok(self.graphs.view_over(store, self.store.view(store, revision)?))
     }
 
     /// Waits for a revision that a client claims to have seen. Distinguishes a revision that the cluster never reached
@@ -237,24 +280,41 @@ impl ViewSource for ReplicaViews {
             self.is_member()?;
             let begin = Instant::now();
             let found = self.revision(requirement, deadline).await;
-            METRICS.freshness_wait.observe(seconds(begin.elapsed()));
-            let revision = match (requirement, found?) {
-                (Requirement::AtExactSnapshot(_), revision) => revision,
-                // Any later state will do, and is needed if the revision expired while the process was paused.
-                (
-                    Requirement::FullyConsistent
-                    | Requirement::AtLeastAsFresh(_)
-                    | Requirement::MaxStaleness { .. }
-                    | Requirement::MaxLag(_)
-                    | Requirement::MinimizeLatency,
-                    revision,
-                ) => revision.max(self.store.oldest()),
-            };
-            // Checked again: the node may have been removed while this read waited.
-            self.is_member()?;
-            Ok(self.graphs.view_over(store, self.store.view(store, revision)?))
+            let view = self.view_at(store, requirement, begin, found)?;
+            if requirement == Requirement::FullyConsistent {
+                await_stable(self, view.revision(), deadline).await?;
+            }
+            Ok(view)
         }
         .boxed()
+    }
+
+    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+        async move {
+            self.is_member()?;
+            let begin = Instant::now();
+            let found = self.local_revision(deadline).await;
+            let view = self.view_at(store, Requirement::FullyConsistent, begin, found)?;
+            Ok(if self.is_stable(view.revision()) {
+                LocalView::Stable(view)
+            } else {
+                LocalView::Unstable(TrackedView::new(view, store, Arc::clone(&self.recent_changes)))
+            })
+        }
+        .boxed()
+    }
+
+    fn is_stable(&self, revision: Revision) -> bool {
+        revision <= self.read_leases.stable()
+    }
+
+    fn becomes_stable(&self, revision: Revision, deadline: Instant) -> BoxFuture<'_, bool> {
+        let span = part_of_trace!("wait for read leases", quorate.index = revision.index());
+        self.read_leases.await_stable(revision, deadline).instrument(span).boxed()
+    }
+
+    fn stored_revision(&self) -> Result<Revision, Error> {
+        Ok(stored_revision(&*self.store)?)
     }
 
     fn floors(&self, store: StoreId) -> Arc<Floors> {

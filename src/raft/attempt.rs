@@ -15,17 +15,27 @@ pub(crate) enum Attempt {
     GivenUp(ProposeError),
     /// The command certainly entered no log, and another node, or this one later, may accept it.
     Rejected(Rejection),
+    /// The command was committed and applied, but a holder of a read lease may lack it. The node that got the request waits for
+    /// that: so no message of forwarded proposals stays open meanwhile, and the wait outlasts the leader.
+    Unstable(Applied),
 }
 
-/// The form of an attempt between nodes: nested results, which are older than [`Attempt`] and must keep their bytes.
-type AttemptWire<A, E, R> = Result<Result<A, E>, R>;
+/// The form of an attempt between nodes. It began as nested results, which must keep their bytes.
+#[derive(Serialize, Deserialize)]
+enum AttemptWire<A, E, R> {
+    Ended(Result<A, E>),
+    Rejected(R),
+    /// Only while there are holders, so at a level at which every member knows it.
+    Unstable(A),
+}
 
 impl Serialize for Attempt {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let wire: AttemptWire<&Applied, &ProposeError, &Rejection> = match self {
-            Self::Applied(applied) => Ok(Ok(applied)),
-            Self::GivenUp(error) => Ok(Err(error)),
-            Self::Rejected(rejection) => Err(rejection),
+            Self::Applied(applied) => AttemptWire::Ended(Ok(applied)),
+            Self::GivenUp(error) => AttemptWire::Ended(Err(error)),
+            Self::Rejected(rejection) => AttemptWire::Rejected(rejection),
+            Self::Unstable(applied) => AttemptWire::Unstable(applied),
         };
         wire.serialize(serializer)
     }
@@ -34,9 +44,10 @@ impl Serialize for Attempt {
 impl From<AttemptWire<Applied, ProposeError, Rejection>> for Attempt {
     fn from(wire: AttemptWire<Applied, ProposeError, Rejection>) -> Self {
         match wire {
-            Ok(Ok(applied)) => Self::Applied(applied),
-            Ok(Err(error)) => Self::GivenUp(error),
-            Err(rejection) => Self::Rejected(rejection),
+            AttemptWire::Ended(Ok(applied)) => Self::Applied(applied),
+            AttemptWire::Ended(Err(error)) => Self::GivenUp(error),
+            AttemptWire::Rejected(rejection) => Self::Rejected(rejection),
+            AttemptWire::Unstable(applied) => Self::Unstable(applied),
         }
     }
 }

@@ -74,9 +74,11 @@ impl FeatureLevel {
     pub const VOTE_REPORTS: Self = Self(10);
     /// A model can be written on the condition that a certain one is the latest.
     pub const MODEL_REPLACEMENTS: Self = Self(10);
+    /// The nodes of some regions can hold read leases, and writes wait for them.
+    pub const LOCAL_READS: Self = Self(11);
 
     /// The highest level that this program implements.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// The level with this number.
     #[must_use]

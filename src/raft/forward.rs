@@ -27,6 +27,10 @@ use crate::{CommandBody, codec};
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.
 const MAX_MESSAGES_IN_FLIGHT: usize = 4;
+/// A distant leader gets one message for each such part of the round trip, so that a proposal seldom waits for the answer to
+/// an earlier one; but no more than [`MAX_DISTANT_MESSAGES`].
+const ROUND_TRIP_PER_MESSAGE: Duration = Duration::from_millis(5);
+const MAX_DISTANT_MESSAGES: usize = 32;
 /// The maximum number of proposals in a message.
 const MAX_PROPOSALS_PER_MESSAGE: usize = 256;
 /// The maximum number of bytes that a message proposes, if it has more than one proposal.
@@ -92,6 +96,8 @@ struct LeaderQueue {
     /// Bounded by the proposers: each has a permit.
     waiting: VecDeque<Slot>,
     under_way: usize,
+    /// How many messages the distance of the leader allows. Looked up when the usual number is not enough.
+    distant_limit: Option<usize>,
 }
 
 impl LeaderQueue {
@@ -178,7 +184,10 @@ impl Forwarder {
             lane.waiting.pop_front();
         }
         lane.waiting.push_back(slot);
-        if lane.under_way < MAX_MESSAGES_IN_FLIGHT {
+        let by_distance = || messages_for(self.peers.round_trip(leader.0).unwrap_or_default());
+        if lane.under_way < MAX_MESSAGES_IN_FLIGHT
+            || lane.under_way < *lane.distant_limit.get_or_insert_with(by_distance)
+        {
             lane.under_way += 1;
             tasks::spawn(Arc::clone(self).drain_queue(leader));
         }
@@ -265,6 +274,12 @@ impl Forwarder {
         };
         let _ = one.answer.send(attempt);
     }
+}
+
+/// How many messages may be unanswered by a leader at this distance.
+fn messages_for(round_trip: Duration) -> usize {
+    let parts = round_trip.as_micros() / ROUND_TRIP_PER_MESSAGE.as_micros();
+    usize::try_from(parts).unwrap_or(usize::MAX).clamp(MAX_MESSAGES_IN_FLIGHT, MAX_DISTANT_MESSAGES)
 }
 
 /// The result of the attempts in a message that failed with this error.

@@ -309,6 +309,33 @@ fn clocks_and_votes(golden: &mut Golden) {
     golden.record("vote_report", &VoteReport { vote: Vote::new_committed(3, 2), disk_is_prompt: true });
 }
 
+fn read_leases(golden: &mut Golden) {
+    use crate::read_leases::messages::{LeaseMessage, RenewalAnswer};
+    use crate::{ChangeReadLeases, HolderRecord, HolderTable};
+
+    let (instance, node_id, process, at) = (7, 2, 8, Revision::new(6));
+    let regions = BTreeSet::from([quorate_core::model::PlaceName::new("far").unwrap()]);
+    let changes = [
+        ChangeReadLeases::SetRegions { regions: regions.clone() },
+        ChangeReadLeases::Register { instance, node_id, process },
+        ChangeReadLeases::Release { instance },
+        ChangeReadLeases::GiveUp { instance, registered_at: at, term: 3 },
+    ];
+    golden.record("change_read_leases", &changes.map(CommandBody::from));
+    let holders = [(instance, HolderRecord { node_id, process, registered_at: at })].into();
+    golden.record("holders", &HolderTable { regions, holders });
+    let messages = [
+        LeaseMessage::Renew { instance, applied: at },
+        LeaseMessage::Applied { instance, applied: at },
+        LeaseMessage::Stable(at),
+        LeaseMessage::Resign,
+    ];
+    golden.record("lease_messages", &messages);
+    let answers = [RenewalAnswer::Granted { floor: at }, RenewalAnswer::NotNow, RenewalAnswer::Fenced];
+    golden.record("lease_answers", &(answers, true));
+    golden.record("unstable", &Attempt::Unstable(Applied::first(at, Outcome::Done)));
+}
+
 fn history(golden: &mut Golden) {
     let write = WriteTuples {
         store: StoreId::DEFAULT,
@@ -541,6 +568,7 @@ fn proposal_messages(golden: &mut Golden) {
     let revision = Revision::new(5);
     golden.message("propose_request", &(7_u128, Arc::new(CommandBody::AdvanceWatermark { oldest: revision })));
     golden.message("read_index_request", &());
+    golden.record("read_index_request_of_voter", &Vote::new_committed(3, 2));
     golden.message("read_index_replies", &[Ok(revision), Err(Rejection::NotConfirmed("why".into()))]);
     let errors = [
         ProposeError::NotProposed("why".into()),
@@ -687,6 +715,7 @@ fn records_and_messages_keep_their_bytes() {
     trail(&mut golden);
     suspended(&mut golden);
     clocks_and_votes(&mut golden);
+    read_leases(&mut golden);
     messages(&mut golden);
     raft_messages(&mut golden);
     fencing(&mut golden);

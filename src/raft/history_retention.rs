@@ -68,7 +68,9 @@ impl WatermarkTask {
         let body = CommandBody::AdvanceWatermark { oldest };
         // If the watermark was not proposed, or its outcome is unknown, the next attempt replaces it.
         match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
-            Ok(Attempt::Applied(_)) => log_info!(%oldest, "history below this revision is no longer readable"),
+            Ok(Attempt::Applied(_) | Attempt::Unstable(_)) => {
+                log_info!(%oldest, "history below this revision is no longer readable")
+            }
             Ok(Attempt::GivenUp(error)) => log_info!(%error, %oldest, "old history was not removed"),
             Ok(Attempt::Rejected(_)) => log_debug!(%oldest, "old history was not removed: the leader changed"),
             Err(_) => log_info!(%oldest, "old history was not removed: no majority confirmed it in time"),

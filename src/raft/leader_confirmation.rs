@@ -1,5 +1,5 @@
-//! The round by which a leader confirms that it still leads. Every linearizable read, and every lease of an enforcement
-//! point, rests on it. It waits for no fsync, and it changes nothing on the voters.
+//! The round by which a leader confirms that it still leads. Every read index, and so the age of a state, and every
+//! lease rests on it. It waits for no fsync, and it changes nothing on the voters.
 //!
 //! After the request has arrived, the leader reads its vote, its commit index and its membership in one step of Raft's core.
 //! Then it asks the voters which vote they hold, and counts those that hold its own. With a majority of each set of voters,
@@ -17,36 +17,56 @@
 //! Votes, commit index and membership come from the core's state, never from its metrics: those are published after the
 //! answers, so they may still show a vote that was given up, or miss a write that was acknowledged. No clock is involved.
 //!
-//! Voters of earlier versions do not know the question. openraft asks them by empty appends, which is just as safe, but
-//! waits for their disks. A node that must not take part refuses the question as it refuses any message.
+//! Each round has its own count. Rounds share questions (`shared_calls`), but only the reply to a question that was sent after
+//! the round began counts in it. openraft's own confirmation, and its times of acknowledgements, prove nothing here: while
+//! appends overlap, it credits the reply to one to later empty ones, which a voter may never see.
+//!
+//! Voters of earlier versions do not know the question. They are asked for a pre-vote in term 0, which changes nothing either,
+//! and whose refusal names their vote. A node that must not take part refuses both as it refuses any message.
+//!
+//! # The vote of a voter that asks
+//!
+//! A voter that asks for a read index sends its vote along, read after its reads began. That is all that the argument needs of
+//! a voter, so the vote counts like a reply, and with three voters no question is sent.
+//! - **It counts in the asker's round alone.** It may be older than another node's read, or than a request for a lease.
+//! - **Memberships:** it counts in those sets of the leader's membership that have the asker. Which majorities overlap follows
+//!   from the leader's log, so it does not matter that the vote was read before the membership.
+//! - **Copies:** a question goes to the member's address, but a request can come from anywhere, also from a copy that holds a
+//!   vote which its original has given up. So only the process counts that last answered at that address, and only while it
+//!   keeps answering: an address may pass to another process. Any other asker gets a round without its vote.
+//! - **Fences and `quorum_guard`:** a fenced node sends no request. A leader that may not send the question counts no asker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{RaftState, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
+use tracing::Span;
 
-use crate::network::{MessageKind, Peers, Rejection, Rpc};
+use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::openraft_types::{StoredMembership, TypeConfig, Vote};
-use crate::propose::Unattended;
 use crate::replica::Replica;
+use crate::shared_calls::{Answer, NEAR, SharedCalls};
 use crate::state_machine::Raft;
-use crate::{FeatureLevel, codec};
+use crate::{FeatureLevel, codec, tasks};
 
-/// Questions that one voter may leave unanswered. Rounds end without the slowest voters, and must not pile up work there.
-const QUESTIONS_PER_VOTER: usize = 8;
+/// Questions that a near voter may leave unanswered before rounds share them. Rounds end without the slowest voters, and must
+/// not pile up work there.
+const NEAR_QUESTIONS: usize = 8;
+/// How long a round waits for the quickest voters before it asks the others too.
+const RESERVE_DELAY: Duration = Duration::from_millis(2);
+/// After this time, a round asks all voters at once again, to find the quickest.
+const RACE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A voter's answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +75,14 @@ pub(crate) struct VoteReport {
     pub(crate) vote: Vote,
     /// Whether its disk is prompt enough for an election.
     pub(crate) disk_is_prompt: bool,
+}
+
+/// The vote that came with a request for a read index, and its sender.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AskerVote {
+    pub(crate) node_id: u64,
+    pub(crate) process: u64,
+    pub(crate) vote: Vote,
 }
 
 /// What a leader knows at one moment.
@@ -86,12 +114,45 @@ impl Leadership {
         Ok(Self { vote, membership, read_index: Revision::new(index) })
     }
 
+    /// A voter need not know yet that its candidate has won.
+    fn is_backed_by(&self, vote: Vote) -> bool {
+        vote.leader_id == self.vote.leader_id
+    }
+
     fn is_quorum(&self, nodes: &BTreeSet<u64>) -> bool {
         is_quorum(self.membership.membership().get_joint_config(), nodes)
     }
 
     fn voters(&self) -> BTreeSet<u64> {
         self.membership.membership().voter_ids().collect()
+    }
+}
+
+/// The near voters that answered first when all were last asked. Messages are most of what a read costs, so a round begins
+/// with only as many of these as it needs.
+#[derive(Default)]
+struct QuickestVoters {
+    ids: Vec<u64>,
+    /// `None` if they were not near.
+    until: Option<Instant>,
+}
+
+impl QuickestVoters {
+    /// The first of them among `asked` that would make `counted` a quorum, if any would.
+    fn enough_for(
+        &self,
+        leadership: &Leadership,
+        counted: &BTreeSet<u64>,
+        asked: &BTreeSet<u64>,
+        now: Instant,
+    ) -> Option<BTreeSet<u64>> {
+        self.until.filter(|until| now < *until)?;
+        let mut hoped = counted.clone();
+        let is_enough = self.ids.iter().filter(|id| asked.contains(id)).any(|id| {
+            hoped.insert(*id);
+            leadership.is_quorum(&hoped)
+        });
+        is_enough.then(|| &hoped - counted)
     }
 }
 
@@ -122,41 +183,49 @@ pub(crate) async fn read_core<T: Send + 'static>(
 pub(crate) struct LeaderConfirmation {
     raft: Raft,
     peers: Arc<Peers>,
-    /// For each voter, a permit for each question that it may still be asked.
-    permits: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+    /// The questions to each voter.
+    questions: Mutex<BTreeMap<u64, SharedCalls<VoteReport>>>,
+    quickest: Mutex<QuickestVoters>,
 }
 
 impl LeaderConfirmation {
     pub(crate) fn new(raft: Raft, peers: Arc<Peers>) -> Self {
-        Self { raft, peers, permits: Mutex::default() }
+        Self { raft, peers, questions: Mutex::default(), quickest: Mutex::default() }
     }
 
     /// Confirms with a quorum that this node leads, and returns the index to wait for.
     pub(crate) async fn confirm(&self) -> Result<Revision, Rejection> {
+        self.confirm_for(None).await
+    }
+
+    /// The same for the reads of another node. With a vote, the index is good only for reads that began before it was read.
+    pub(crate) async fn confirm_for(&self, asker: Option<AskerVote>) -> Result<Revision, Rejection> {
         if Mutant::NoQuorum.is_on() {
             let applied = self.raft.metrics().borrow_watched().last_applied;
             return Ok(Revision::new(applied.map_or(0, |id| id.index)));
         }
         let leadership = self.leadership().await?;
-        let me = self.peers.me().node_id;
-        let knows_question =
-            |id: u64| if id == me { Some(true) } else { self.peers.supports(id, FeatureLevel::VOTE_REPORTS) };
+        if Mutant::ConfirmWaitsForDisk.is_on() || Mutant::LateReplyConfirms.is_on() {
+            let linearizer = Box::pin(self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
+            return linearizer
+                .map(|_| leadership.read_index)
+                .map_err(|error| Rejection::NotConfirmed(error.to_string()));
+        }
+        let asker = asker.filter(|asker| self.counts(asker, &leadership)).map(|asker| asker.node_id);
+        // The leader's own vote was read after the request arrived, too.
+        let known = [Some(self.peers.me().node_id), asker];
         let voters = leadership.voters();
-        let asked: BTreeSet<u64> = voters.iter().copied().filter(|id| knows_question(*id) == Some(true)).collect();
-        if !leadership.is_quorum(&asked) || Mutant::ConfirmWaitsForDisk.is_on() {
-            return self.confirm_by_appends(voters.len()).await;
+        let (mut counted, asked): (BTreeSet<u64>, _) = voters.iter().partition(|id| known.contains(&Some(**id)));
+        if self.collect(&leadership, asked, &mut counted, |_| true).await {
+            Ok(leadership.read_index)
+        } else {
+            Err(Rejection::NotConfirmed(format!("only {} of {} voters answered", counted.len(), voters.len())))
         }
-        if voters.iter().all(|id| knows_question(*id) != Some(false)) {
-            return self.confirm_by_votes(&leadership, asked).await;
-        }
-        // Either proves it, and it is unknown which voters will answer. Boxed, since this is rare.
-        let by_appends = Box::pin(self.confirm_by_appends(voters.len()));
-        let by_votes = pin!(self.confirm_by_votes(&leadership, asked));
-        match select(by_votes, by_appends).await {
-            Either::Left((Ok(index), _)) | Either::Right((Ok(index), _)) => Ok(index),
-            Either::Left((Err(_), by_appends)) => by_appends.await,
-            Either::Right((Err(_), by_votes)) => by_votes.await,
-        }
+    }
+
+    /// The vote that this node holds; `None` if Raft has stopped.
+    pub(crate) async fn own_vote(&self) -> Option<Vote> {
+        read_core(&self.raft, |state| *state.vote_ref()).await
     }
 
     /// The other voters that follow this leader and whose disks are prompt, if they are a quorum without it. Nothing is known
@@ -168,6 +237,8 @@ impl LeaderConfirmation {
         let (asked, older): (BTreeSet<u64>, BTreeSet<u64>) =
             others.partition(|id| self.peers.supports(*id, FeatureLevel::VOTE_REPORTS) == Some(true));
         let mut able: BTreeSet<u64> = older.into_iter().filter(|id| is_current(*id)).collect();
+        // The successor is chosen among those that answer, so all are asked.
+        *self.quickest.lock() = QuickestVoters::default();
         self.collect(&leadership, asked, &mut able, |report| report.disk_is_prompt).await.then_some(able)
     }
 
@@ -177,14 +248,18 @@ impl LeaderConfirmation {
         leadership.ok_or_else(|| Rejection::NotConfirmed("the leader has stopped".into()))?
     }
 
-    async fn confirm_by_votes(&self, leadership: &Leadership, mut asked: BTreeSet<u64>) -> Result<Revision, Rejection> {
-        // The leader's own vote was read after the request arrived, too.
-        let mut counted: BTreeSet<u64> = asked.take(&self.peers.me().node_id).into_iter().collect();
-        if self.collect(leadership, asked, &mut counted, |_| true).await {
-            Ok(leadership.read_index)
-        } else {
-            Err(too_few(counted.len(), leadership.voters().len()))
-        }
+    /// Whether an asker's vote is as good as its reply to a question would be.
+    fn counts(&self, asker: &AskerVote, leadership: &Leadership) -> bool {
+        let is_reached = self.peers.routes().process_of(asker.node_id) == Some(asker.process)
+            && self.peers.silence(asker.node_id).is_some_and(|silence| silence <= self.timeout());
+        (leadership.is_backed_by(asker.vote) || Mutant::AnyAskerCounts.is_on())
+            && (is_reached || Mutant::CopiesTakePart.is_on())
+            && self.peers.standing().obstacle(MessageKind::ReportVote).is_none()
+    }
+
+    /// Time limit for a round, and for a question.
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.raft.config().election_timeout_max)
     }
 
     /// Adds to `counted` those of `asked` that hold the leader's vote and that `counts` accepts, until they are a quorum.
@@ -196,86 +271,78 @@ impl LeaderConfirmation {
         counted: &mut BTreeSet<u64>,
         counts: fn(VoteReport) -> bool,
     ) -> bool {
-        let timeout = Duration::from_millis(self.raft.config().election_timeout_max);
-        let deadline = monotonic() + timeout;
-        let mut reports = FuturesUnordered::new();
-        for id in asked {
-            reports.push(self.ask(leadership, id, timeout));
+        if leadership.is_quorum(counted) {
+            return true;
         }
+        let begun = monotonic();
+        let first =
+            self.quickest.lock().enough_for(leadership, counted, &asked, begun).unwrap_or_else(|| asked.clone());
+        let mut reserve = &asked - &first;
+        let mut reports: FuturesUnordered<_> = first.into_iter().map(|id| self.ask(leadership, id)).collect();
+        let mut answered = Vec::new();
         while !leadership.is_quorum(counted) {
-            let Ok(Some(answer)) = tokio::time::timeout_at(deadline.into(), reports.next()).await else { return false };
-            // A voter need not know yet that its candidate has won.
-            if let Some((id, report)) = answer
-                && report.vote.leader_id == leadership.vote.leader_id
-                && counts(report)
-            {
-                counted.insert(id);
+            let limit = if reserve.is_empty() { self.timeout() } else { RESERVE_DELAY };
+            match tokio::time::timeout_at((begun + limit).into(), reports.next()).await {
+                Ok(Some(Some((id, report)))) if leadership.is_backed_by(report.vote) && counts(report) => {
+                    counted.insert(id);
+                    answered.push(id);
+                }
+                Ok(None) | Err(_) if reserve.is_empty() => return false,
+                _ => reports.extend(std::mem::take(&mut reserve).into_iter().map(|id| self.ask(leadership, id))),
             }
+        }
+        if reserve.is_empty() {
+            let now = monotonic();
+            *self.quickest.lock() =
+                QuickestVoters { ids: answered, until: (now < begun + NEAR).then_some(now + RACE_INTERVAL) };
         }
         true
     }
 
-    async fn ask(&self, leadership: &Leadership, id: u64, timeout: Duration) -> Option<(u64, VoteReport)> {
-        let members = leadership.membership.membership();
-        let address = members.get_node(&id)?.peer.clone();
-        let permits = {
-            let mut permits = self.permits.lock();
-            permits.retain(|id, _| members.get_node(id).is_some());
-            Arc::clone(permits.entry(id).or_insert_with(|| Arc::new(Semaphore::new(QUESTIONS_PER_VOTER))))
+    /// The reply of a voter to a question that is sent after now.
+    async fn ask(&self, leadership: &Leadership, id: u64) -> Option<(u64, VoteReport)> {
+        let report = {
+            let mut questions = self.questions.lock();
+            questions.retain(|id, _| leadership.membership.get_node(id).is_some());
+            questions.entry(id).or_insert_with(|| self.start_questions(id)).ask(Span::none()).ok()?
         };
-        let permit = permits.acquire_owned().await.ok()?;
-        let peers = Arc::clone(&self.peers);
-        // Not cancelled with the round: the connection to a distant voter would never get to open its stream.
-        let call = Unattended::new(async move {
-            let reply =
-                peers.call(Rpc::Heartbeat, &address, id, MessageKind::ReportVote, codec::encode(&()), timeout).await;
-            drop(permit);
-            reply
-        });
-        let reply = call.await.ok()?;
-        Some((id, codec::decode(&reply).ok()?))
+        Some((id, report.await.ok()?.ok()?))
     }
 
-    async fn confirm_by_appends(&self, voters: usize) -> Result<Revision, Rejection> {
-        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-            Ok(linearizer) => Ok(Revision::new(linearizer.read_log_id().index())),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Err(Rejection::NotLeader { leader: forward.leader_id.zip(forward.leader_node) })
-            }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(missing))) => {
-                Err(too_few(missing.got.len(), voters))
-            }
-            Err(error) => Err(Rejection::NotConfirmed(error.to_string())),
-        }
+    /// Questions run in a task, and outlast their rounds: the connection to a distant voter would never get to open its stream.
+    fn start_questions(&self, id: u64) -> SharedCalls<VoteReport> {
+        let (peers, timeout) = (Arc::clone(&self.peers), self.timeout());
+        let (questions, serving) =
+            SharedCalls::new(NEAR_QUESTIONS, move || ask_for_vote(Arc::clone(&peers), id, timeout));
+        tasks::spawn(serving);
+        questions
     }
 }
 
-fn too_few(answered: usize, voters: usize) -> Rejection {
-    Rejection::NotConfirmed(format!("only {answered} of {voters} voters answered"))
+/// Asks a voter which vote it holds, in the way that its version knows.
+async fn ask_for_vote(peers: Arc<Peers>, id: u64, timeout: Duration) -> Answer<VoteReport> {
+    let address = peers.address(id).ok_or("it is no member")?;
+    let call = |kind, payload| peers.call(Rpc::Heartbeat, &address, id, kind, payload, timeout);
+    if peers.supports(id, FeatureLevel::VOTE_REPORTS) != Some(false) {
+        match call(MessageKind::ReportVote, codec::encode(&())).await {
+            Ok(reply) => return codec::decode(&reply).map_err(|error| error.to_string()),
+            Err(CallError::NotUnderstood { .. }) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    let request = VoteRequest::<TypeConfig>::new(Vote::new(0, peers.me().node_id), None);
+    let reply = call(MessageKind::PreVote, codec::encode(&request)).await.map_err(|error| error.to_string())?;
+    let refusal: VoteResponse<TypeConfig> = codec::decode(&reply).map_err(|error| error.to_string())?;
+    Ok(VoteReport { vote: refusal.vote, disk_is_prompt: false })
 }
 
 impl Replica {
     /// This node's answer in a round; `None` if Raft has stopped.
     pub(crate) async fn report_vote(&self) -> Option<VoteReport> {
-        let vote = read_core(self.raft(), |state| *state.vote_ref()).await?;
+        let vote = self.proposer().confirmation().own_vote().await?;
         Some(VoteReport { vote, disk_is_prompt: self.disk().is_prompt(monotonic()) })
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quorum_is_a_majority_of_each_set() {
-        let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-        let joint = [set(&[1, 2, 3]), set(&[3, 4, 5])];
-        for (nodes, expected) in
-            [(&[1, 3, 4][..], true), (&[1, 2, 4, 5], true), (&[1, 2, 3], false), (&[3, 4, 5, 9], false), (&[], false)]
-        {
-            assert_eq!(is_quorum(&joint, &set(nodes)), expected, "{nodes:?}");
-        }
-        assert!(!is_quorum(&[set(&[1, 2, 3, 4])], &set(&[1, 2, 9])), "half is none, and a learner does not count");
-        assert!(!is_quorum(&[], &set(&[1])));
-    }
-}
+pub(crate) mod tests;

@@ -2,9 +2,9 @@
 //!
 //! Reads downward: `replica` (one member of the cluster) → `propose` (→ `forward`), `read_index`, `members` →
 //! `network`, `state_machine` → `apply`, `log`, `snapshot` → `codec`. `commands` and `sources` define what the log
-//! carries. Beside them run `election`, `fencing`, `enforcement`, `disk` and the leader's tasks (`expiration`,
-//! `history_retention`, `log_retention`, `suspension_expiry`); `recovery` works on stopped nodes and backups. openraft's
-//! types stay inside this crate, which must not know evaluation or the public API.
+//! carries. Beside them run `election`, `fencing`, `enforcement`, `read_leases`, `disk` and the leader's tasks
+//! (`expiration`, `history_retention`, `log_retention`, `suspension_expiry`); `recovery` works on stopped nodes and backups.
+//! openraft's types stay inside this crate, which must not know evaluation or the public API.
 
 mod apply;
 mod authors;
@@ -54,6 +54,7 @@ mod proposal;
 mod propose;
 
 mod read_index;
+mod read_leases;
 
 mod in_memory_log;
 mod member_reports;
@@ -61,6 +62,7 @@ mod openraft_types;
 mod replica;
 mod replica_error;
 mod replica_options;
+mod shared_calls;
 pub mod simulation;
 mod snapshot;
 mod sources;
@@ -74,8 +76,8 @@ mod time_repair;
 mod trail;
 
 pub use apply::{
-    ClusterSettings, FloorTable, PointRecord, PointTable, RunningShadows, Shadow, ShadowTable, SourceTable,
-    TraceSearch, last_noted, log_time, recall, timed_since,
+    ClusterSettings, FloorTable, HolderRecord, HolderTable, PointRecord, PointTable, RunningShadows, Shadow,
+    ShadowTable, SourceTable, TraceSearch, last_noted, log_time, recall, stored_revision, timed_since,
 };
 pub use authors::{current_author, with_author};
 pub use codec::CodecError;
@@ -86,6 +88,7 @@ pub use commands::command::{
 pub use commands::history::{AuthoredChange, GuardedUndo, UndoTuples};
 pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
 pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};
+pub use commands::read_leases::ChangeReadLeases;
 pub use commands::results::{
     CommandError, CounterRefusal, CreateStoreRefusal, DeleteRefusal, Deletion, DeletionResult, FloorRefusal, Proposal,
     ProposalResult, RaiseRefusal, SchemaRefusal, WriteRefusal,
@@ -109,10 +112,11 @@ pub use member_reports::MemberReport;
 pub use members::{
     AdmissionError, MemberChange, MemberChangeError, MemberChangeResult, request_admission, request_promotion,
 };
-pub use network::{Announcement, CallError, Connections, NodeRemoval, PeerServer, Rpc, Transport};
+pub use network::{Announcement, CallError, Connections, NodeRemoval, OrderedStream, PeerServer, Rpc, Transport};
 pub use proposal::{Applied, Propose, ProposeError};
 pub use propose::Proposer;
 pub use read_index::ReadIndex;
+pub use read_leases::{HolderProgress, HolderStatus, LocalReadStatus, ReadLeases};
 pub use recovery::{
     BackupFiles, BackupInfo, BackupState, LostMember, PreviousCluster, RestoreError, SurvivalReport, Survivor,
     SurvivorError, TimeGap, inspect_backup, previous_clusters, restore,

@@ -42,6 +42,7 @@ impl fmt::Display for Command {
             CommandBody::SetHomeRegion { .. } => "set the home region",
             CommandBody::RepairTime(_) => "repair the log's time",
             CommandBody::AnnounceMemberChange => "announce a change to the members",
+            CommandBody::ChangeReadLeases(_) => "change the read leases",
             CommandBody::RemoveExpired(_) => "remove what has expired",
             CommandBody::DeleteStep(_) => "delete some tuples",
             CommandBody::Prescanned(_) => "change tuples, prescanned",

@@ -67,7 +67,7 @@ impl From<ProposeError> for Error {
 
 /// Replicates commands. On a node that does not lead, the proposal is forwarded.
 pub trait Propose: Send + Sync {
-    /// Proposes `body` and waits until the leader has committed and applied it.
+    /// Proposes `body` and waits until the leader has committed and applied it, and so has every holder of a read lease.
     fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>>;
 
     /// The shortage, while no majority of the voters has more free disk space than its reserve.

@@ -2,6 +2,10 @@
 //!
 //! Invariant: a proposal is sent again only after an answer that it certainly did not enter a log. Everything else ends
 //! as *unknown*.
+//!
+//! Invariant: [`Propose::propose`] returns an outcome only when its index is stable, whatever the outcome, so no use case can
+//! forget to wait for the holders of read leases. What the leader proposes for its own upkeep tells no client anything, and
+//! does not wait: a read that sees its effect does.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,10 +15,12 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use quorate_core::enforcement::ReadLeaseRule;
+use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 #[cfg(feature = "mutants")]
 use quorate_runtime::mutants::Mutant;
-use quorate_runtime::telemetry::part_of_trace;
+use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
@@ -31,6 +37,7 @@ use crate::network::{Peers, Rejection};
 use crate::node_clock::NodeClock;
 use crate::overload::OverloadDetector;
 use crate::proposal::{Applied, Propose, ProposeError};
+use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
 use crate::{Command, CommandBody, DiskShortage, FeatureLevel, codec};
 
@@ -64,6 +71,7 @@ pub struct Proposer {
     /// Whether proposals are held back.
     paused: watch::Sender<bool>,
     settings: watch::Receiver<Arc<ClusterSettings>>,
+    stable: Arc<StableIndex>,
     /// The results of requests, for a deliberate bug: other nodes do not know them.
     #[cfg(feature = "mutants")]
     answered: parking_lot::Mutex<std::collections::HashMap<quorate_core::model::IdempotencyKey, Applied>>,
@@ -98,6 +106,7 @@ impl Proposer {
         leader: LeaderWatch,
         clock: Arc<NodeClock>,
         settings: watch::Receiver<Arc<ClusterSettings>>,
+        stable: Arc<StableIndex>,
         in_flight: usize,
     ) -> Self {
         // Limited, so that a pause can take all permits at once.
@@ -117,12 +126,25 @@ impl Proposer {
             backlog: Arc::default(),
             paused: watch::Sender::new(false),
             settings,
+            stable,
             #[cfg(feature = "mutants")]
             answered: parking_lot::Mutex::default(),
         }
     }
 
-    /// Proposes on this node, which must lead. Used for its own clients and for those of the nodes that forward.
+    /// Proposes on this node, which must lead, for its own clients and for those of the nodes that forward. Says whether the
+    /// outcome may be reported yet.
+    pub(crate) async fn propose_for_client(&self, op_id: u128, body: Arc<CommandBody>) -> Attempt {
+        let awaits_holders = body.awaits_holders() && ReadLeaseRule::WriteWaits.holds();
+        match self.propose_here(op_id, body).await {
+            Attempt::Applied(applied) if awaits_holders && self.stable.get() < applied.revision => {
+                Attempt::Unstable(applied)
+            }
+            attempt => attempt,
+        }
+    }
+
+    /// Proposes on this node, which must lead. Waits for no holder of a read lease.
     pub(crate) async fn propose_here(&self, op_id: u128, body: impl Into<Arc<CommandBody>>) -> Attempt {
         let body = body.into();
         if let Some(refused) = self.lacks_level(body.level()).await {
@@ -278,7 +300,7 @@ impl Proposer {
         };
         let left = deadline.saturating_duration_since(monotonic());
         if leader == self.peers.me().node_id {
-            let proposal = self.propose_here(op_id, Arc::clone(body));
+            let proposal = self.propose_for_client(op_id, Arc::clone(body));
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
             return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::GivenUp(late()));
         }
@@ -294,11 +316,22 @@ impl Proposer {
         let deposed = self.leader.await_other_leader(leader, &address.peer);
         let to = (leader, address.peer.clone());
         let attempt = self.forwarder.forward(to, op_id, body, bytes, deadline, deposed).await;
-        if let Attempt::Applied(_) = &attempt {
+        if let Attempt::Applied(_) | Attempt::Unstable(_) = &attempt {
             // Proposals that waited here for their turn are late too, and the leader does not know.
             self.backlog.through(begun, monotonic());
         }
         attempt
+    }
+
+    /// Waits until every possible holder of a read lease has applied the entry at `at`.
+    async fn await_holders(&self, at: Revision, deadline: Instant) -> Result<(), ProposeError> {
+        const LATE: &str = "it is committed, but a node with a read lease did not confirm it before the deadline, so reads may \
+                            not show it yet; `quorate cluster status` shows which node writes wait for";
+        let begun = monotonic();
+        let span = part_of_trace!("wait for read leases", quorate.index = at.index());
+        let is_stable = self.stable.reach(at, deadline).instrument(span).await;
+        METRICS.local_reads.write_wait.observe(seconds(monotonic().duration_since(begun)));
+        if is_stable { Ok(()) } else { Err(ProposeError::Unknown(LATE.into())) }
     }
 
     async fn run(&self, body: CommandBody, deadline: Instant) -> Result<Applied, ProposeError> {
@@ -319,6 +352,9 @@ impl Proposer {
             let asked = self.leader.current();
             match self.attempt(op_id, &body, bytes, deadline).await {
                 Attempt::Applied(applied) => return Ok(applied),
+                Attempt::Unstable(applied) => {
+                    return self.await_holders(applied.revision, deadline).await.map(|()| applied);
+                }
                 Attempt::GivenUp(error) => return Err(error),
                 Attempt::Rejected(rejection) if monotonic() + RETRY_PAUSE >= deadline => {
                     let what = match rejection {

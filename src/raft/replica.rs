@@ -10,16 +10,17 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftLogStorage;
-use quorate_core::model::{Revision, SuspensionHistory};
+use quorate_core::model::SuspensionHistory;
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_storage::graph::Graphs;
+use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, Footprint, MetaKey, RocksStore, StateStore, StoreOptions};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::{ClusterSettings, FloorTable, RunningShadows};
+use crate::apply::{ClusterSettings, FloorTable, HolderTable, RunningShadows};
 use crate::disk_health::DiskHealth;
 use crate::election::{heartbeats, timeouts};
 use crate::enforcement::EnforcementPoints;
@@ -29,12 +30,13 @@ use crate::history_retention::{HistoryOptions, WatermarkTask};
 use crate::leader::LeaderWatch;
 use crate::log::{LogCounters, LogStore};
 use crate::log_retention::{CatchUpRetention, LogPurger, LogRetention, SnapshotTransfers};
-use crate::network::{ActiveDelegations, AdmitReply, Network, PeerIdentity, Peers, Rejection, Transport};
+use crate::network::{ActiveDelegations, AdmitReply, Network, PeerIdentity, Peers, Transport};
 use crate::node_clock::NodeClock;
 use crate::openraft_types::TypeConfig;
 use crate::proposal::{Applied, Propose};
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
+use crate::read_leases::{LeaseDependencies, ReadLeases, StableIndex};
 use crate::replica_error::{ReplicaError, cause_of};
 use crate::replica_options::{NodeIdentity, ReplicaOptions};
 use crate::snapshot::SnapshotFolder;
@@ -56,6 +58,7 @@ pub struct Replica {
     hashes: Arc<RecentHashes>,
     store: Arc<dyn StateStore>,
     graphs: Arc<Graphs>,
+    recent_changes: Arc<RecentChanges>,
     checkpoints: Arc<dyn CheckpointStore>,
     snapshots: Arc<SnapshotFolder>,
     proposer: Arc<Proposer>,
@@ -65,6 +68,8 @@ pub struct Replica {
     shadows: Arc<RunningShadows>,
     suspensions: watch::Receiver<Arc<SuspensionHistory>>,
     points: Arc<EnforcementPoints>,
+    read_leases: Arc<ReadLeases>,
+    holders: watch::Receiver<Arc<HolderTable>>,
     retired: watch::Receiver<Arc<BTreeSet<u64>>>,
     settings: watch::Receiver<Arc<ClusterSettings>>,
     counters: Arc<LogCounters>,
@@ -129,6 +134,7 @@ impl Replica {
         let snapshots = SnapshotFolder::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
         let snapshots = Arc::new(snapshots);
         let (graphs, wanted) = graph_loader::graphs_of(&*state, options.graph_bytes);
+        let recent_changes = RecentChanges::follow(&*state, Some(Arc::clone(&graphs) as _));
         let supported = options.announcement.levels;
         let identity = PeerIdentity { lineage, node_id };
         let fence = log.fence()?;
@@ -138,6 +144,7 @@ impl Replica {
         let standing = Standing::new(fence, options.peer_address.clone());
         let peers = Arc::new(Peers::new(identity, options.announcement.clone(), transport).with_standing(standing));
         let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&snapshots), supported)?;
+        let machine = machine.recording(Arc::clone(&recent_changes));
         let settings = machine.watch_settings();
         let level = settings.borrow().level;
         if !supported.include(level) {
@@ -149,10 +156,12 @@ impl Replica {
         let retired = machine.watch_retired();
         let shadows = machine.shadows();
         let counters = log.counters();
+        let time_of_day = Arc::clone(&clock);
         let clock = Arc::new(NodeClock::open(clock, &options.dir));
         let state_writes = machine.write_timer();
         let disk = DiskHealth { dir: options.dir.clone(), log: log.counters(), log_device: log.device(), state_writes };
         let table = machine.watch_points();
+        let holders = machine.watch_holders();
         let suspensions = machine.watch_suspensions();
         cover_state(&log, &machine, &state, &snapshots).await?;
         let home = settings.borrow().home_region.clone();
@@ -169,7 +178,10 @@ impl Replica {
         let calls = Arc::clone(&peers);
         let stamps = Arc::clone(&clock);
         let known = settings.clone();
-        let proposer = Proposer::new(raft.clone(), calls, leader.clone(), stamps, known, options.waiting_writes);
+        let stable = Arc::new(StableIndex::new(peers.process(), applied.clone(), holders.clone()));
+        let awaited = Arc::clone(&stable);
+        let proposer =
+            Proposer::new(raft.clone(), calls, leader.clone(), stamps, known, awaited, options.waiting_writes);
         let proposer = Arc::new(proposer);
         let read_index = ReadIndex::start(Arc::clone(proposer.confirmation()), Arc::clone(&peers), leader.clone());
         let points = EnforcementPoints::start(enforcement::PointDependencies {
@@ -182,6 +194,19 @@ impl Replica {
             retired: retired.clone(),
         });
         let stopping = CancellationToken::new();
+        let for_leases = LeaseDependencies {
+            peers: Arc::clone(&peers),
+            leader: leader.clone(),
+            proposer: Arc::clone(&proposer),
+            read_index: read_index.clone(),
+            stable,
+            applied: applied.clone(),
+            table: holders.clone(),
+            settings: settings.clone(),
+            snapshots: Arc::clone(&snapshots),
+            time_of_day,
+        };
+        let read_leases = ReadLeases::start(for_leases, &stopping);
         let (keeping, kept) = watch::channel(None);
         let kept_log = LogRetention { transfers, budget: options.keep_log_bytes, dir: log_dir(&options.dir) };
         let kept_log = Arc::new(kept_log);
@@ -231,6 +256,7 @@ impl Replica {
             hashes,
             store,
             graphs,
+            recent_changes,
             checkpoints,
             snapshots,
             proposer,
@@ -240,6 +266,8 @@ impl Replica {
             shadows,
             suspensions,
             points,
+            read_leases,
+            holders,
             retired,
             settings,
             counters,
@@ -312,6 +340,12 @@ impl Replica {
         &self.graphs
     }
 
+    /// When the parts of the state last changed.
+    #[must_use]
+    pub fn recent_changes(&self) -> &Arc<RecentChanges> {
+        &self.recent_changes
+    }
+
     /// How much history this node would keep as the leader.
     #[must_use]
     pub fn history(&self) -> HistoryOptions {
@@ -374,6 +408,18 @@ impl Replica {
         &self.points
     }
 
+    /// This node's read lease, and the stable index.
+    #[must_use]
+    pub fn read_leases(&self) -> &Arc<ReadLeases> {
+        &self.read_leases
+    }
+
+    /// Follows the regions with local reads, and the holders of read leases. Never behind [`Replica::applied`].
+    #[must_use]
+    pub fn watch_holders(&self) -> watch::Receiver<Arc<HolderTable>> {
+        self.holders.clone()
+    }
+
     /// The cluster's settings, as far as this node has applied.
     #[must_use]
     pub fn settings(&self) -> Arc<ClusterSettings> {
@@ -427,6 +473,7 @@ impl Replica {
             applied,
             store: footprint,
             settings: self.settings(),
+            local_reads: self.read_leases.status(),
             supported: self.peers.announcement().levels,
             round_trips: self.peers.round_trips(),
             warnings,
@@ -472,6 +519,7 @@ impl Replica {
 
     /// Stops the replica. Everything acknowledged is already on disk.
     pub async fn shutdown(&self) {
+        self.read_leases.resign().await;
         self.stopping.cancel();
         if let Err(error) = self.raft.shutdown().await {
             log_warn!(%error, "the replica did not stop cleanly");
@@ -544,10 +592,6 @@ impl Replica {
 
     pub(crate) fn snapshots(&self) -> &Arc<SnapshotFolder> {
         &self.snapshots
-    }
-
-    pub(crate) async fn read_index_here(&self) -> Result<Revision, Rejection> {
-        self.proposer.confirmation().confirm().await
     }
 
     pub(crate) async fn admit(&self, address: NodeAddress, deadline: Instant) -> Result<AdmitReply, String> {

@@ -15,6 +15,7 @@ use quorate_wire::quorate::peer::Envelope;
 use crate::codec::{self, CodecError};
 use crate::log::{LogCounters, LogDevice, LogStore};
 use crate::network::{MessageKind, Transport};
+pub use crate::network::{MessageStream, RequestQueue};
 use crate::openraft_types::Entry;
 use crate::replica::Replica;
 use crate::replica_error::ReplicaError;

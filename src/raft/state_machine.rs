@@ -12,10 +12,13 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_core::model::{Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits};
 use quorate_runtime::log_info;
 use quorate_runtime::telemetry::{METRICS, seconds};
+use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, StoreError};
 use tokio::sync::watch;
 
-use crate::apply::{AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, PointTable, RunningShadows};
+use crate::apply::{
+    AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, HolderTable, PointTable, RunningShadows,
+};
 use crate::disk_health::DiskTimer;
 use crate::fencing::RecentHashes;
 use crate::openraft_types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
@@ -60,10 +63,12 @@ pub struct StateMachine {
     floors: watch::Sender<Arc<FloorTable>>,
     shadows: Arc<RunningShadows>,
     points: watch::Sender<Arc<PointTable>>,
+    holders: watch::Sender<Arc<HolderTable>>,
     suspensions: watch::Sender<Arc<SuspensionHistory>>,
     retired: watch::Sender<Arc<BTreeSet<u64>>>,
     settings: watch::Sender<Arc<ClusterSettings>>,
     levels: SupportedLevels,
+    recent_changes: Option<Arc<RecentChanges>>,
     /// How long the last batch took to apply. Decides on which thread the next one is applied, never its result.
     took: Duration,
 }
@@ -82,6 +87,7 @@ impl StateMachine {
         let shadows = Arc::<RunningShadows>::default();
         shadows.follow(applier.shadows());
         let points = watch::Sender::new(Arc::clone(applier.points()));
+        let holders = watch::Sender::new(Arc::clone(applier.holders()));
         let suspensions = watch::Sender::new(Arc::clone(applier.suspensions()));
         let retired = watch::Sender::new(Arc::new(applier.state().retired.clone()));
         let settings = watch::Sender::new(Arc::clone(applier.settings()));
@@ -95,12 +101,19 @@ impl StateMachine {
             floors,
             shadows,
             points,
+            holders,
             suspensions,
             retired,
             settings,
             levels,
+            recent_changes: None,
             took,
         })
+    }
+
+    /// Tells `recent_changes` of the entries that concern every check.
+    pub(crate) fn recording(self, recent_changes: Arc<RecentChanges>) -> Self {
+        Self { recent_changes: Some(recent_changes), ..self }
     }
 
     /// Lets apply accept missing entries, as openraft's own tests need. The state must be empty.
@@ -127,6 +140,11 @@ impl StateMachine {
     /// Follows the enforcement points. Never behind the index of [`StateMachine::watch`].
     pub(crate) fn watch_points(&self) -> watch::Receiver<Arc<PointTable>> {
         self.points.subscribe()
+    }
+
+    /// Follows the holders of read leases. Never behind the index of [`StateMachine::watch`].
+    pub(crate) fn watch_holders(&self) -> watch::Receiver<Arc<HolderTable>> {
+        self.holders.subscribe()
     }
 
     /// Follows the suspensions. Never behind the index of [`StateMachine::watch`].
@@ -164,6 +182,7 @@ impl StateMachine {
         publish_change(&self.floors, self.applier.floors());
         self.shadows.follow(self.applier.shadows());
         publish_change(&self.points, self.applier.points());
+        publish_change(&self.holders, self.applier.holders());
         publish_change(&self.suspensions, self.applier.suspensions());
         publish_change(&self.settings, self.applier.settings());
         let retired = &self.applier.state().retired;
@@ -180,6 +199,11 @@ impl StateMachine {
     fn apply_chunk(&mut self, chunk: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
         let begin = Instant::now();
+        if let Some(recent_changes) = &self.recent_changes
+            && let Some(entry) = entries.iter().rfind(|entry| concerns_every_check(entry))
+        {
+            recent_changes.note_change_of_everything(Revision::new(entry.log_id.index));
+        }
         let applied = self.applier.apply(&entries).map_err(io::Error::other)?;
         self.publish();
         // Only measured, and never used by apply itself.
@@ -192,6 +216,14 @@ impl StateMachine {
             }
         }
         Ok(())
+    }
+}
+
+/// The first entry of a leader and a change of the members concern no check.
+fn concerns_every_check(entry: &Entry) -> bool {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.body.concerns_every_check(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => false,
     }
 }
 
@@ -359,6 +391,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange
+        | CommandBody::ChangeReadLeases(_)
         | CommandBody::CreateStore(_)
         | CommandBody::DeleteStore(_)
         | CommandBody::ChangePoints(_) => Some(0),

@@ -13,7 +13,7 @@ use crate::apply::ClusterSettings;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::AppliedMark;
-use crate::{NodeAddress, SupportedLevels};
+use crate::{LocalReadStatus, NodeAddress, SupportedLevels};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +88,8 @@ pub struct ReplicaStatus {
     pub store: Footprint,
     /// The cluster's settings that it has applied.
     pub settings: Arc<ClusterSettings>,
+    /// Local reads, as it knows them.
+    pub local_reads: LocalReadStatus,
     /// The feature levels that its program supports.
     pub supported: SupportedLevels,
     /// What an operator should look at.
@@ -100,6 +102,7 @@ pub(crate) struct LocalStatus {
     pub(crate) applied: AppliedMark,
     pub(crate) store: Footprint,
     pub(crate) settings: Arc<ClusterSettings>,
+    pub(crate) local_reads: LocalReadStatus,
     pub(crate) supported: SupportedLevels,
     pub(crate) round_trips: RoundTrips,
     pub(crate) warnings: Vec<Warning>,
@@ -126,6 +129,7 @@ impl ReplicaStatus {
             applied,
             store,
             settings,
+            local_reads,
             supported,
             round_trips,
             warnings,
@@ -172,6 +176,7 @@ impl ReplicaStatus {
             store,
             supported,
             settings,
+            local_reads,
             warnings,
         }
     }

@@ -23,8 +23,18 @@ pub enum Mutant {
     CopiesTakePart,
     /// A process at a new address counts for a majority, even if its original may have another one.
     CopyJoinsMinority,
+    /// A conflict proves the loss of entries that were acknowledged only after the append was sent.
+    OvertakingFences,
+    /// The appends of a stream do not wait for their turn to enter Raft.
+    AppendsOutOfTurn,
     /// Heartbeats, and the confirmation of a leader, wait for the fsyncs of the voters.
     ConfirmWaitsForDisk,
+    /// A leader is confirmed by openraft, for which the reply to an earlier append may count.
+    LateReplyConfirms,
+    /// A read is answered by a round that began before it.
+    ReadJoinsEarlierRound,
+    /// A voter that asks for a read index counts for the leader, whatever vote it holds.
+    AnyAskerCounts,
     /// A node follows every jump of its wall clock at once.
     FollowClockJump,
     /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
@@ -97,8 +107,16 @@ pub enum Mutant {
     AwaitSkipsNodes,
     /// An awaited write does not wait for a node that was removed a moment ago.
     AwaitSkipsRemoved,
+    /// A linearizable read answers at once, although a holder of a read lease may lack what it has read.
+    ReadsDoNotWait,
+    /// A check that answers before its index is stable overlooks what it has read by subject.
+    ReverseReadsUnnoticed,
+    /// A check that answers before its index is stable overlooks changes of anything but relationships.
+    SchemaChangeUnnoticed,
     /// A rule of the revocation barrier is off; [`Rule`](quorate_core::enforcement::SafetyRule) has the rules' names.
     BarrierRule,
+    /// A rule of read leases is off; [`ReadLeaseRule`](quorate_core::enforcement::ReadLeaseRule) has the rules' names.
+    ReadLeaseRule,
 }
 
 #[cfg(feature = "testing")]
@@ -153,7 +171,12 @@ impl Mutant {
             "fence-in-memory" => Self::FenceInMemory,
             "copies-take-part" => Self::CopiesTakePart,
             "copy-joins-minority" => Self::CopyJoinsMinority,
+            "overtaking-fences" => Self::OvertakingFences,
+            "appends-out-of-turn" => Self::AppendsOutOfTurn,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
+            "late-reply-confirms" => Self::LateReplyConfirms,
+            "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
+            "any-asker-counts" => Self::AnyAskerCounts,
             "follow-clock-jump" => Self::FollowClockJump,
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
             "repair-by-one-clock" => Self::RepairByOneClock,
@@ -190,8 +213,14 @@ impl Mutant {
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "await-skips-nodes" => Self::AwaitSkipsNodes,
             "await-skips-removed" => Self::AwaitSkipsRemoved,
+            "reads-do-not-wait" => Self::ReadsDoNotWait,
+            "reverse-reads-unnoticed" => Self::ReverseReadsUnnoticed,
+            "schema-change-unnoticed" => Self::SchemaChangeUnnoticed,
             name if quorate_core::enforcement::SafetyRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
                 Self::BarrierRule
+            }
+            name if quorate_core::enforcement::ReadLeaseRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
+                Self::ReadLeaseRule
             }
             // With an unknown bug, a test would pass for the wrong reason.
             _ => panic!("QUORATE_MUTANT={name}: unknown mutant"),

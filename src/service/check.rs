@@ -16,7 +16,7 @@ use quorate_runtime::request_attributes::with_decisions;
 use quorate_runtime::telemetry::METRICS;
 use quorate_storage::store::StorageTier;
 
-use crate::backend::{Backend, QuestionState, ReadContext};
+use crate::backend::{Backend, PendingCheck, QuestionState, ReadContext, ReadPath};
 use crate::evaluation::EvaluationContext;
 use crate::tuples::validation::check_count;
 use crate::{Call, Consistency, ItemAnswer, ShadowService};
@@ -101,10 +101,23 @@ impl CheckService {
     ) -> BoxFuture<'a, Result<CheckAnswer, Error>> {
         Box::pin(async move {
             let call = if Mutant::ForeignStore.is_on() { Call { store: StoreId::DEFAULT, ..call } } else { call };
-            let types = AnswerTypes::Type(&item.resource.object_type);
-            let read_context = self.backend.read_context_of_question(call, state, types).await?;
-            self.check_from(call, read_context, item, explain).await
+            let pending = PendingCheck::default();
+            let answer = self.check_by(call, state, item, explain, ReadPath::Check(&pending)).await;
+            self.backend.when_stable(call, pending, answer).await
         })
+    }
+
+    async fn check_by(
+        &self,
+        call: Call,
+        state: QuestionState<'_>,
+        item: CheckItem,
+        explain: Explain,
+        path: ReadPath<'_>,
+    ) -> Result<CheckAnswer, Error> {
+        let types = AnswerTypes::Type(&item.resource.object_type);
+        let read_context = self.backend.read_context_of_question(call, state, types, path).await?;
+        self.check_from(call, read_context, item, explain).await
     }
 
     /// Answers one question from a given read context.
@@ -155,8 +168,10 @@ impl CheckService {
 
     /// Answers one question about the latest state, whatever bound the request has. Call it before content is changed;
     /// keep the zookie with the content, and use it for the checks of its readers (Zanzibar, section 2.4.4).
+    ///
+    /// It trusts no read lease, and its zookie is stable: no later linearizable read is older than the content.
     pub fn check_content_change(&self, call: Call, item: CheckItem) -> BoxFuture<'_, Result<CheckAnswer, Error>> {
-        self.check(call, &Consistency::FullyConsistent, item, Explain::No)
+        Box::pin(self.check_by(call, (&Consistency::FullyConsistent).into(), item, Explain::No, ReadPath::Leader))
     }
 
     /// Answers many questions.
@@ -178,52 +193,64 @@ impl CheckService {
         explain: Explain,
     ) -> BoxFuture<'a, Result<BulkCheckAnswer, Error>> {
         Box::pin(async move {
-            let count = items.len();
-            check_count(count)?;
-            let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
-            let scope = AnswerTypes::Types(types.into_iter().collect());
-            let read_context = self.backend.read_context_of_question(call, state, scope).await?;
-            let explanation_limits = match explain {
-                Explain::No => None,
-                Explain::Yes => {
-                    self.check_explained_schema(call, &read_context, count).await?;
-                    Some(ExplanationLimits {
-                        nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, EXPLANATION_LIMITS.nodes),
-                        bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(EXPLANATION_LIMITS.bytes),
-                    })
-                }
-            };
-            let at_once = if Mutant::MixedSnapshots.is_on() { 1 } else { ITEMS_AT_ONCE };
-            let parts = (0..count).step_by(at_once).map(move |first| first..count.min(first + at_once));
-            let items = Arc::new(items);
-            let zookie = read_context.zookie;
-            let raised = read_context.raised.clone();
-            let read_context = &read_context;
-            let items = &items;
-            let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
-                .map(|places| async move {
-                    let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
-                        self.backend.read_context_as_asked(call, state.consistency).await?
-                    } else {
-                        read_context.clone()
-                    });
-                    let items = Arc::clone(items);
-                    let answer = move |cancel_token: &CancelToken| {
-                        part.answers(&items[places], explanation_limits, cancel_token)
-                    };
-                    self.backend.pool.evaluate(call.deadline, answer).await
-                })
-                .buffered(PARTS_AT_ONCE)
-                .try_fold(Vec::with_capacity(count), |mut answers, part| async move {
-                    answers.extend(part);
-                    Ok(answers)
-                })
-                .await?;
-            METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
-            self.shadows.sample_bulk(read_context, items, &answers);
-            self.note_paths(call, read_context, decision_log::note_all(items, &answers)).await;
-            Ok(BulkCheckAnswer { answers, zookie, raised })
+            let pending = PendingCheck::default();
+            let answer = self.check_bulk_by(call, state, items, explain, ReadPath::Check(&pending)).await;
+            self.backend.when_stable(call, pending, answer).await
         })
+    }
+
+    async fn check_bulk_by(
+        &self,
+        call: Call,
+        state: QuestionState<'_>,
+        items: Vec<CheckItem>,
+        explain: Explain,
+        path: ReadPath<'_>,
+    ) -> Result<BulkCheckAnswer, Error> {
+        let count = items.len();
+        check_count(count)?;
+        let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
+        let scope = AnswerTypes::Types(types.into_iter().collect());
+        let read_context = self.backend.read_context_of_question(call, state, scope, path).await?;
+        let explanation_limits = match explain {
+            Explain::No => None,
+            Explain::Yes => {
+                self.check_explained_schema(call, &read_context, count).await?;
+                Some(ExplanationLimits {
+                    nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, EXPLANATION_LIMITS.nodes),
+                    bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(EXPLANATION_LIMITS.bytes),
+                })
+            }
+        };
+        let at_once = if Mutant::MixedSnapshots.is_on() { 1 } else { ITEMS_AT_ONCE };
+        let parts = (0..count).step_by(at_once).map(move |first| first..count.min(first + at_once));
+        let items = Arc::new(items);
+        let zookie = read_context.zookie;
+        let raised = read_context.raised.clone();
+        let read_context = &read_context;
+        let items = &items;
+        let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
+            .map(|places| async move {
+                let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
+                    self.backend.read_context_as_asked(call, state.consistency).await?
+                } else {
+                    read_context.clone()
+                });
+                let items = Arc::clone(items);
+                let answer =
+                    move |cancel_token: &CancelToken| part.answers(&items[places], explanation_limits, cancel_token);
+                self.backend.pool.evaluate(call.deadline, answer).await
+            })
+            .buffered(PARTS_AT_ONCE)
+            .try_fold(Vec::with_capacity(count), |mut answers, part| async move {
+                answers.extend(part);
+                Ok(answers)
+            })
+            .await?;
+        METRICS.checks.inc_by(answers.iter().filter(|answer| answer.is_ok()).count() as u64);
+        self.shadows.sample_bulk(read_context, items, &answers);
+        self.note_paths(call, read_context, decision_log::note_all(items, &answers)).await;
+        Ok(BulkCheckAnswer { answers, zookie, raised })
     }
 
     /// Limits the size of the answer: as in SpiceDB, each explanation contains the whole schema.

@@ -1,6 +1,7 @@
 //! Administration as a use case: what a node offers its operator. The node implements it; the APIs convert to and from
 //! these types.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -101,6 +102,25 @@ pub struct MemberStatus {
     pub round_trip: Option<Duration>,
 }
 
+/// Local reads, as one node sees them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalReadStatus {
+    /// The regions whose nodes hold read leases.
+    pub regions: BTreeSet<PlaceName>,
+    /// The rest of this node's lease, if it can use one.
+    pub lease: Option<Duration>,
+    /// For how long it has been without a lease, if it should have one.
+    pub lease_missing: Option<Duration>,
+    /// The last index that every possible holder has applied.
+    pub stable: Revision,
+    /// Linearizable reads under its lease, since the node started.
+    pub reads_by_lease: u64,
+    /// Those by a read index.
+    pub reads_by_read_index: u64,
+    /// On a leader: the nodes that writes wait for, with the index that each has confirmed.
+    pub awaited: BTreeMap<u64, Revision>,
+}
+
 /// What a node knows of itself and its cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterStatus {
@@ -146,6 +166,8 @@ pub struct ClusterStatus {
     pub highest_level: FeatureLevel,
     /// The home region, as far as it has applied.
     pub home_region: Option<PlaceName>,
+    /// `None` while no region has local reads, and no write waits for an earlier lease.
+    pub local_reads: Option<LocalReadStatus>,
     /// On a leader: the age of its latest request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
     /// What an operator should look at.
@@ -180,6 +202,7 @@ impl ClusterStatus {
             feature_level: None,
             highest_level,
             home_region: None,
+            local_reads: None,
             confirmed: None,
             warnings: Vec::new(),
             last_hour: Vec::new(),
@@ -262,6 +285,13 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Sets the home region, `None` for anywhere, and returns whether that changed anything.
     fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>>;
+
+    /// Sets the regions whose nodes hold read leases, and returns whether that changed anything.
+    fn set_local_reads(&self, _regions: BTreeSet<PlaceName>, _deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async {
+            Err(Error::new(ErrorCode::WrongState, "this server is no cluster, so all its reads are local"))
+        })
+    }
 
     /// Makes the members whose wall clocks agree with this node's follow the jump that they doubt.
     fn confirm_time(&self) -> BoxFuture<'_, Result<ClockSurvey, Error>> {

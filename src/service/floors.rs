@@ -40,6 +40,7 @@ impl FloorService {
             // They may have been set after the view was taken.
             let zookie = self.backend.zookie(read_context.store, read_context.view.revision().max(floors.version))?;
             let has_suspensions = self.backend.views()?.suspensions().has_any_from(read_context.store, zookie.revision);
+            self.backend.await_stable_state(call.deadline).await?;
             Ok(FloorsAnswer { floors, zookie, has_suspensions })
         })
     }

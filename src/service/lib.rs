@@ -55,8 +55,8 @@ pub use backup::{BackupFile, BackupManifest, BackupRequest, BackupStream};
 pub use call::{Call, Past, StalenessBound};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{
-    ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, MemberStatus, NodePosition, NodeState,
-    SnapshotTaken, Work,
+    ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, LocalReadStatus, MemberStatus,
+    NodePosition, NodeState, SnapshotTaken, Work,
 };
 pub use consistency::Consistency;
 pub use counters::{Count, CounterService};

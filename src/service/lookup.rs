@@ -19,7 +19,7 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::TupleReader;
 use tokio::sync::mpsc;
 
-use crate::backend::{Backend, QuestionState};
+use crate::backend::{Backend, QuestionState, ReadPath};
 use crate::cursor::{Digest, LookupCursors, StreamPosition};
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
@@ -188,7 +188,7 @@ impl LookupService {
         Box::pin(async move {
             let scope = AnswerTypes::Type(&request.question.resource.object_type);
             let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
-            let read_context = self.backend.read_context_of_question(call, state, scope).await?;
+            let read_context = self.backend.read_context_of_question(call, state, scope, ReadPath::Local).await?;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let LookupSubjects { question, context, wildcards, .. } = request;
@@ -231,7 +231,7 @@ impl LookupService {
     ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
         Box::pin(async move {
             let types = AnswerTypes::Type(&resource.object_type);
-            let read_context = self.backend.read_context_of_question(call, state, types).await?;
+            let read_context = self.backend.read_context_of_question(call, state, types, ReadPath::Local).await?;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let expand = move |cancel_token: &CancelToken| {

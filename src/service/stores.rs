@@ -65,7 +65,9 @@ impl StoreService {
         Box::pin(async move {
             let views = self.backend.views()?;
             views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
-            views.directory().find_store(called)?.ok_or_else(|| unknown(called))
+            let found = views.directory().find_store(called)?;
+            self.backend.await_stable_state(deadline).await?;
+            found.ok_or_else(|| unknown(called))
         })
     }
 
@@ -91,6 +93,7 @@ impl StoreService {
                 Ok(stores)
             };
             let stores = self.backend.pool.run(call.deadline, list).await?;
+            self.backend.await_stable_state(call.deadline).await?;
             Ok(StoreList { stores, zookie: self.backend.zookie(StoreId::DEFAULT, view.revision())? })
         })
     }

@@ -174,7 +174,9 @@ impl SuspensionService {
         Box::pin(async move {
             let wanted =
                 move |it: &Suspension| after.as_ref().is_none_or(|after| (&it.subject, it.from) > (&after.0, after.1));
-            self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+            let listed = self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await?;
+            self.backend.await_stable_state(call.deadline).await?;
+            Ok(listed)
         })
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
+use quorate_consistency::{ChangeSource, Changes, LocalView, Requirement, ViewSource, await_stable};
 use quorate_core::model::{
     Error, ErrorCode, Floors, Language, ObjectRef, RelationName, Revision, StoreId, SubjectRef, SuspensionHistory,
     TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
@@ -18,6 +18,7 @@ use quorate_raft::{
     apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of,
 };
 use quorate_runtime::clock::wall_clock;
+use quorate_storage::recent_changes::{RecentChanges, TrackedView};
 use quorate_storage::store::{ExpiredChanges, KeyValues, MemoryStore, ReadView, StateBatch, StateStore, StoreCatalog};
 use tokio::sync::watch;
 
@@ -66,6 +67,13 @@ pub struct TestNode {
     pub shortage: Mutex<Option<DiskShortage>>,
     /// Commands of other clients: each proposal applies one of them first.
     pub others: Mutex<VecDeque<CommandBody>>,
+    /// The stable index, while a holder of a read lease is behind. Proposals do not wait for it.
+    pub stable: Mutex<Option<Revision>>,
+    /// Whether that holder applies what is waited for; otherwise each wait ends as at its deadline.
+    pub holder_responds: Mutex<bool>,
+    /// The number of views that may have rested on a read lease.
+    pub local_views: Mutex<usize>,
+    recent_changes: OnceLock<Arc<RecentChanges>>,
 }
 
 impl TestNode {
@@ -108,8 +116,17 @@ impl TestNode {
         self.apply(CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() }));
     }
 
+    /// Makes all that is applied stable, and nothing that follows.
+    pub fn hold_stable_index(&self) {
+        self.recent_changes.get_or_init(|| RecentChanges::follow(&*self.store, None));
+        *self.stable.lock() = Some(self.applied());
+    }
+
     /// Applies `body` as the next entry of the log.
     pub fn apply(&self, body: CommandBody) -> Applied {
+        if let Some(recent_changes) = self.recent_changes.get().filter(|_| body.concerns_every_check()) {
+            recent_changes.note_change_of_everything(Revision::new(self.applied().index() + 1));
+        }
         let proposed_at = wall_clock().max(*self.cluster_time.lock());
         let applied = apply_alone(&self.store, proposed_at, body);
         self.mark.send_replace(applied.revision);
@@ -164,7 +181,41 @@ impl ViewSource for TestNode {
                 Err(Error::new(ErrorCode::ZookieFromFuture, "from the future"))
             }
         };
-        async move { Ok(self.store.view(store, revision?)?) }.boxed()
+        async move {
+            let view = self.store.view(store, revision?)?;
+            if requirement == Requirement::FullyConsistent {
+                await_stable(self, view.revision(), deadline).await?;
+            }
+            Ok(view)
+        }
+        .boxed()
+    }
+
+    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+        *self.local_views.lock() += 1;
+        async move {
+            let Some(recent_changes) = self.recent_changes.get().filter(|_| !self.is_stable(self.applied())) else {
+                return self.view(store, Requirement::FullyConsistent, deadline).await.map(LocalView::Stable);
+            };
+            let view = self.store.view(store, self.applied())?;
+            Ok(LocalView::Unstable(TrackedView::new(view, store, Arc::clone(recent_changes))))
+        }
+        .boxed()
+    }
+
+    fn is_stable(&self, revision: Revision) -> bool {
+        self.stable.lock().is_none_or(|stable| revision <= stable)
+    }
+
+    fn becomes_stable(&self, revision: Revision, _: Instant) -> BoxFuture<'_, bool> {
+        if *self.holder_responds.lock() && !self.is_stable(revision) {
+            *self.stable.lock() = Some(revision);
+        }
+        futures::future::ready(self.is_stable(revision)).boxed()
+    }
+
+    fn stored_revision(&self) -> Result<Revision, Error> {
+        Ok(self.applied())
     }
 
     fn floors(&self, store: StoreId) -> Arc<Floors> {

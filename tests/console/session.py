@@ -242,6 +242,37 @@ def points_are_shown_with_what_they_decide(browser):
         quorate("edge", "mode", "document", "default")
 
 
+def read_leases_are_shown_with_their_share(browser):
+    page(browser, "cluster")
+    assert "Local reads" not in browser.text("main")
+    # Free ports of this run's block, in which the console is at 70.
+    port = int(BASE.rsplit(":", 1)[1]) + 25
+    address = f"127.0.0.1:{port}"
+    command = [BINARY, "serve", "--data-dir", f"{HOME}/south", "--key", KEY, "--node-region", "south", "--exit-with-parent"]
+    command += ["--client-listen", address, "--peer-listen", f"127.0.0.1:{port + 100}"]
+    environment = {name: value for name, value in os.environ.items() if name not in ("QUORATE_KEY", "QUORATE_ENDPOINT")}
+    node = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    try:
+        assert node.stdout.readline().startswith(b"ready ")
+        peer = quorate("cluster", "status")["members"][0]["peer_address"]
+        quorate("cluster", "join", "--learner", "--peer", peer, "--endpoint", address)
+        browser.sees("south", ".regions")
+        quorate("cluster", "local-reads", "south")
+        browser.sees("writes wait for node 4", ".tiles")
+        holder = ".node[data-node='4'] dl"
+        browser.sees("held", holder)
+        check = ["permission", "check", "document:plan", "view", "user:tom", "--consistency", "full", "--endpoint", address]
+        wait("only local reads", lambda: quorate(*check) and "100%" in browser.text(holder))
+        assert "Read lease" not in browser.text(".node.leads dl")
+        browser.picture(f"{PICTURES}/local-reads-1280-light.png")
+        quorate("cluster", "local-reads", "--none")
+        wait("they are off", lambda: "Local reads" not in browser.text("main"))
+        quorate("cluster", "remove", "4")
+    finally:
+        node.kill()
+        node.wait()
+
+
 def names_never_become_markup(browser):
     for name in ("schema", "changes", "cluster", "explain", "points"):
         page(browser, name)
@@ -421,6 +452,7 @@ STEPS = (
     *proofs.STEPS,
     names_never_become_markup,
     pictures_are_taken,
+    read_leases_are_shown_with_their_share,
     a_node_that_dies_goes_red,
     workbench.a_problem_leads_to_its_runbook,
     nothing_was_asked_elsewhere_and_nothing_was_blocked,

@@ -57,6 +57,33 @@ tests:
             exp_annotations:
               summary: 7 rows that their source has no longer still grant access, until somebody confirms their removal.
               runbook_url: docs/runbook.md#a-source-waits-for-a-confirmation
+  # Local reads: b loses its lease once, c for good, and the leader a gives a holder up every five minutes.
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_read_lease_expected{instance="a",job="quorate"}', values: "0x120" }
+      - { series: 'quorate_read_lease_held{instance="a",job="quorate"}', values: "0x120" }
+      - { series: 'quorate_read_lease_expected{instance="b",job="quorate"}', values: "1x120" }
+      - { series: 'quorate_read_lease_held{instance="b",job="quorate"}', values: "1x20 0x3 1x100" }
+      - { series: 'quorate_read_lease_expected{instance="c",job="quorate"}', values: "1x120" }
+      - { series: 'quorate_read_lease_held{instance="c",job="quorate"}', values: "1x20 0x100" }
+      - { series: 'quorate_read_leases_given_up_total{instance="a",job="quorate"}', values: "0x19 1x19 2x19 3x19 4x40" }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: QuorateNoReadLease, exp_alerts: [] }
+      - eval_time: 9m
+        alertname: QuorateNoReadLease
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: c, job: quorate }
+            exp_annotations:
+              summary: c has no read lease, so its fully consistent reads ask the leader.
+              runbook_url: docs/runbook.md#a-node-has-no-read-lease
+      - { eval_time: 12m, alertname: QuorateHoldersDelayWrites, exp_alerts: [] }
+      - eval_time: 22m
+        alertname: QuorateHoldersDelayWrites
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: Holders of read leases keep falling silent or behind, and each time all writes wait for seconds.
+              runbook_url: docs/runbook.md#writes-wait-for-holders-of-read-leases
   # Another job name: a node vanishes.
   - interval: 15s
     input_series:

@@ -50,6 +50,7 @@ mod idle_watchers;
 mod import;
 mod key_bindings;
 mod leader_failover;
+mod local_reads;
 mod members;
 mod metrics;
 mod migrate;

@@ -7,6 +7,7 @@ Usage: main.py --binary QUORATE --hosts SCRIPT --home FOLDER [--away MS]... [--i
   --away 0 0 500 --only refused                     a voter that is too far away to lead
   --away 50 @1 @1 50 @4 @4 50 @7 @7 --only regions  three regions of three nodes, 100 ms apart
   --away 0 100 200 --only cost failover --write docs/regions.md   the tables of that page
+  --away 0 60 150 0 --only latency --write docs/regions.md        and its table of latencies under load, beside etcd's
 """
 
 import argparse
@@ -19,6 +20,8 @@ import secrets
 import subprocess
 import sys
 import time
+
+import latencies
 
 SCHEMA = """
 definition user {}
@@ -113,14 +116,15 @@ class Node:
 class Lab:
     def __init__(self, arguments):
         self.binary, self.hosts, self.home = arguments.binary, arguments.hosts, pathlib.Path(arguments.home)
-        self.flags, self.nodes, self.away, self.tables = arguments.flag, [], arguments.away, []
+        self.flags, self.nodes, self.away, self.tables = arguments.flag, [], arguments.away, {}
+        self.missed = []
         self.environment = {**os.environ, "QUORATE_KEY": "regions", "QUORATE_KEYS": "regions"}
         subprocess.run([self.hosts, "up", *arguments.away], check=True)
 
-    def run_in(self, host, *arguments, **options):
+    def run_in(self, host, *arguments, program=None, **options):
         # In the namespace at once, so that to kill the process is to kill the node.
         space = os.environ["HOSTS_NAME"] + str(host)
-        command = ["ip", "netns", "exec", space, self.binary, *map(str, arguments)]
+        command = ["ip", "netns", "exec", space, program or self.binary, *map(str, arguments)]
         return subprocess.Popen(command, env=self.environment, **options)
 
     def region(self, number):
@@ -146,8 +150,8 @@ class Lab:
         schema.write_text(SCHEMA)
         first.quorate("schema", "write", schema)
 
-    def move(self, node, way):
-        subprocess.run([self.hosts, "set", str(node.number), way], check=True)
+    def move(self, host, way):
+        subprocess.run([self.hosts, "set", str(host), way], check=True)
 
     @contextlib.contextmanager
     def cut(self, nodes):
@@ -224,13 +228,13 @@ def behind(lab, _):
     slow = lab.nodes[2]
     node_id, installed = slow.status()["node_id"], slow.log().count("installed a snapshot")
     way = lab.away[slow.number - 1]
-    lab.move(slow, f"{way}:200K")
+    lab.move(slow.number, f"{way}:200K")
     lab.fill("behind", IMPORTED // 2)
     had = lab.nodes[0].status()["members"]
     behind_by = next(member["lag"] for member in had if member["node_id"] == node_id)
     taken = json.loads(lab.nodes[0].quorate("cluster", "snapshot", "--json").out)
     say(f"  it lacks {behind_by} entries; a snapshot up to {taken['snapshot_index']} purged up to {taken['purged_index']}")
-    lab.move(slow, way)
+    lab.move(slow.number, way)
     lab.until("it has caught up", lambda: lab.caught_up(node_id))
     assert slow.log().count("installed a snapshot") == installed, "it needed a snapshot"
     # What was under way in the narrow link may still end its connections.
@@ -244,7 +248,7 @@ def snapshot(lab, _):
     for node in lab.nodes:
         node.quorate("cluster", "snapshot")
     node = lab.node(len(lab.nodes) + 1)
-    lab.move(node, f"{lab.away[node.number - 1]}:300K")
+    lab.move(node.number, f"{lab.away[node.number - 1]}:300K")
     join = ["cluster", "join", "--learner", "--peer", f"{lab.nodes[0].ip}:50151", "--endpoint", f"http://{node.ip}:50051"]
     joining = lab.run_in(node.number, *join, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     incoming = node.folder / "snapshots" / "incoming"
@@ -252,7 +256,7 @@ def snapshot(lab, _):
     node.kill()
     joining.wait()
     node.start()
-    lab.move(node, lab.away[node.number - 1])
+    lab.move(node.number, lab.away[node.number - 1])
     took = node.quorate("cluster", "join", "--learner", "--peer", f"{lab.nodes[0].ip}:50151").seconds
     say(f"  node {node.number} joined in {took:.1f} s after that")
     told = re.compile(rf"sending a snapshot.*target_node={node.status()['node_id']}\b.*there=(\d+)")
@@ -299,7 +303,7 @@ def cost(lab, _):
         who = "the leader" if node is first else f"a voter {lab.away[node.number - 1]} ms away"
         rows.append(f"| {who} | {' | '.join(cells)} | 0 ms |")
         say(f"  node {node.number}, {who}: {', '.join(cells)}, beside the {local * 1000:.0f} ms of a command")
-    lab.tables.append("\n".join(rows))
+    lab.tables.setdefault("distance", []).append("\n".join(rows))
 
 
 def failover(lab, _):
@@ -343,7 +347,7 @@ def failover(lab, _):
     rows = ["| after the leader was killed | half of the times within | longest |", "|---|---|---|"]
     for what, took in zip(("another one leads", "a write succeeds"), map(sorted, zip(*times))):
         rows.append(f"| {what} | {took[len(took) // 2]:.1f} s | {took[-1]:.1f} s |")
-    lab.tables.append("\n".join(rows))
+    lab.tables.setdefault("distance", []).append("\n".join(rows))
 
 
 def refused(lab, _):
@@ -436,8 +440,17 @@ def regions(lab, _):
             allowed=None).code == 0 for node in nodes.values()))
 
 
+def latency(lab, _):
+    """For docs/regions.md: what a write and a linearizable read take under load, and whether that is as little as is wanted."""
+    table, lab.missed = latencies.measure(lab, say)
+    lab.tables["latency"] = [table]
+
+
 # In the order in which they may follow each other.
-PARTS = {part.__name__: part for part in (idle, absence, behind, transfer, join, snapshot, cut, refused, regions, cost, failover)}
+PARTS = {
+    part.__name__: part
+    for part in (idle, absence, behind, transfer, join, snapshot, cut, refused, regions, cost, failover, latency)
+}
 OF_CI = ["idle", "absence", "behind", "transfer", "join", "snapshot", "cut"]
 
 
@@ -459,21 +472,23 @@ def main():
     parser.add_argument("--only", nargs="+", choices=PARTS, default=OF_CI)
     parser.add_argument("--flag", action="append", default=[], help="a flag of every node")
     parser.add_argument("--keep", action="store_true", help="wait at the end, until Enter")
-    parser.add_argument("--write", type=pathlib.Path, metavar="FILE", help="where the tables of cost and failover go")
+    parser.add_argument("--write", type=pathlib.Path, metavar="FILE", help="where the tables of cost, failover and latency go")
     arguments = parser.parse_args()
+    if "latency" in arguments.only and (arguments.away, arguments.only) != (latencies.AWAY, ["latency"]):
+        parser.error(f"latency is a run of its own: --away {' '.join(latencies.AWAY)} --only latency")
     begun = time.monotonic()
     lab = Lab(arguments)
     try:
         say(f"{arguments.voters} voters, at {', '.join(arguments.away)} ms")
-        # Those of `regions` join there.
-        lab.form(1 if "regions" in arguments.only else arguments.voters)
+        # Those of `regions` join there, and `latency` forms its own clusters.
+        if "latency" not in arguments.only:
+            lab.form(1 if "regions" in arguments.only else arguments.voters)
         for name in arguments.only:
             PARTS[name](lab, arguments.idle)
-        tables = "\n\n".join(lab.tables)
-        print(tables, end="\n" if tables else "")
-        if arguments.write and tables:
-            write_into(arguments.write, "distance", tables)
-        say(f"all is well after {time.monotonic() - begun:.0f} s")
+        for mark, tables in lab.tables.items():
+            print(*tables, sep="\n\n")
+            if arguments.write:
+                write_into(arguments.write, mark, "\n\n".join(tables))
     except BaseException:
         for log in sorted(lab.home.glob("*.log")):
             print(f"--- {log.name}", *log.read_text().splitlines()[-25:], sep="\n", file=sys.stderr)
@@ -482,6 +497,9 @@ def main():
         if arguments.keep:
             with contextlib.suppress(EOFError):
                 input()
+    if lab.missed:
+        raise SystemExit("\n".join(f"regions: FAILS: {missed}" for missed in lab.missed))
+    say(f"all is well after {time.monotonic() - begun:.0f} s")
 
 
 if __name__ == "__main__":

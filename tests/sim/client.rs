@@ -36,6 +36,7 @@ pub enum Answer {
     Watching,
     Enforced(bool),
     Rows(Option<Stored>),
+    Register(bool),
 }
 
 /// The state that all clients share.
@@ -133,8 +134,10 @@ impl Clients {
 
     /// Node and times of an answer, for a request that was sent to `node` at `begun`.
     pub fn seen(&self, node: usize, begun: Moment) -> Seen {
-        let highest = self.net.observe(|observer| observer.highest());
-        Seen { node, begun, ended: self.net.moment(), highest }
+        let (highest, stable, had_lease) = self.net.observe(|observer| {
+            (observer.highest(), observer.leases.stable, observer.leases.has_held_since(node, begun.ms))
+        });
+        Seen { node, begun, ended: self.net.moment(), highest, stable, had_lease }
     }
 
     /// Writes the first schema. Returns its token.
@@ -181,7 +184,8 @@ impl Clients {
                 | Answer::Released(_)
                 | Answer::Watching
                 | Answer::Enforced(_)
-                | Answer::Rows(_),
+                | Answer::Rows(_)
+                | Answer::Register(_),
             ))
             | None => Err(ErrorCode::OutcomeUnknown),
         };
@@ -286,7 +290,8 @@ impl Clients {
                 | Answer::Released(_)
                 | Answer::Watching
                 | Answer::Enforced(_)
-                | Answer::Rows(_),
+                | Answer::Rows(_)
+                | Answer::Register(_),
             ))
             | None => Err(ErrorCode::DeadlineExceeded),
         };

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use quorate::raft::Role;
 use rand::RngExt;
 
+use crate::local_reads::REGIONS;
 use crate::net::{Net, Vote};
 use crate::node::Node;
 
@@ -30,6 +31,14 @@ enum Kind {
     Snapshot,
     /// The leader is down for a while, and nodes that give a vote may lose power right after that.
     Election,
+    /// Local reads go to other regions, or to none.
+    Switch,
+    /// A node starts again in another region.
+    Move,
+    /// Appends and snapshots reach a node late, while its other messages pass.
+    LateLog,
+    /// A node gives its lease back, and starts again.
+    CleanRestart,
 }
 
 const KINDS: [Kind; 15] = [
@@ -50,6 +59,9 @@ const KINDS: [Kind; 15] = [
     Kind::Election,
 ];
 
+/// The kinds that only runs with local reads have.
+const KINDS_OF_LEASES: [Kind; 4] = [Kind::Switch, Kind::Move, Kind::LateLog, Kind::CleanRestart];
+
 /// The action that ends a fault.
 enum End {
     Boot(usize),
@@ -60,6 +72,8 @@ enum End {
     Accept(usize),
     Lossless,
     ClocksReturn,
+    PromptLog(usize),
+    Restart(usize),
 }
 
 pub struct Faults {
@@ -71,18 +85,20 @@ pub struct Faults {
     ends: Vec<(u64, End)>,
     /// The time until which voters may lose power.
     voters_fail_until: u64,
+    has_local_reads: bool,
 }
 
 impl Faults {
-    pub fn new(net: Net) -> Self {
+    pub fn new(net: Net, has_local_reads: bool) -> Self {
         let (kinds, hurry) = net.random(|rng| {
             let share = rng.random_range(0.2..1.0);
-            let kinds: Vec<Kind> = KINDS.into_iter().filter(|_| rng.random_bool(share)).collect();
+            let more = KINDS_OF_LEASES.into_iter().filter(|_| has_local_reads);
+            let kinds: Vec<Kind> = KINDS.into_iter().chain(more).filter(|_| rng.random_bool(share)).collect();
             (kinds, rng.random_range(150..2000))
         });
         net.tell(|| format!("faults: {kinds:?}, every {hurry} ms at the latest"));
         let next = net.now();
-        Self { net, kinds, hurry, next, ends: Vec::new(), voters_fail_until: 0 }
+        Self { net, kinds, hurry, next, ends: Vec::new(), voters_fail_until: 0, has_local_reads }
     }
 
     /// Begins and ends the faults that are due.
@@ -117,8 +133,13 @@ impl Faults {
         self.voters_fail_until = 0;
     }
 
-    /// The leader, half of the time; else any node.
+    /// The leader, half of the time; else any node. Holders of leases get a third of the faults first.
     fn victim(&self, nodes: &[Node]) -> usize {
+        let now = self.net.now();
+        let holders = self.net.observe(|observer| observer.leases.recent_holders(now));
+        if !holders.is_empty() && self.net.random(|rng| rng.random_ratio(1, 3)) {
+            return holders[self.net.random(|rng| rng.random_range(0..holders.len()))];
+        }
         let leader = Self::leader(nodes);
         let (any, wants_leader) = self.net.random(|rng| (rng.random_range(1..=nodes.len()), rng.random_bool(0.5)));
         leader.filter(|_| wants_leader).unwrap_or(any)
@@ -134,6 +155,8 @@ impl Faults {
         let lasts = self
             .net
             .random(|rng| if rng.random_bool(0.3) { rng.random_range(5..60) } else { rng.random_range(60..3000) });
+        let outlasts_lease = self.has_local_reads && self.net.random(|rng| rng.random_bool(0.15));
+        let lasts = if outlasts_lease { lasts + 3_000 } else { lasts };
         let count = nodes.len();
         let node = &mut nodes[victim - 1];
         self.net.tell(|| format!("fault: {kind:?} of node {victim} for {lasts} ms"));
@@ -191,6 +214,9 @@ impl Faults {
                 node.move_clock(off);
             }
             Kind::Snapshot => node.save(),
+            Kind::Switch | Kind::Move | Kind::LateLog | Kind::CleanRestart => {
+                self.disturb_leases(node, kind, now + lasts)
+            }
             Kind::Election => {
                 let leader = Self::leader(nodes).unwrap_or(victim);
                 self.voters_fail_until = now + 3_000;
@@ -199,6 +225,33 @@ impl Faults {
                     let back = self.net.random(|rng| rng.random_range(20..1500));
                     self.ends.push((now + back, End::Boot(leader)));
                 }
+            }
+        }
+    }
+
+    /// Begins one of [`KINDS_OF_LEASES`], which lasts `until` then.
+    fn disturb_leases(&mut self, node: &mut Node, kind: Kind, until: u64) {
+        let Some(replica) = node.replica() else { return };
+        match kind {
+            Kind::Switch => {
+                let regions: Vec<&str> =
+                    self.net.random(|rng| REGIONS.into_iter().filter(|_| rng.random_bool(0.5)).collect());
+                drop(node.switch_local_reads(&regions));
+            }
+            Kind::Move => {
+                drop(replica);
+                node.crash(false);
+                node.region = REGIONS[self.net.random(|rng| rng.random_range(0..REGIONS.len()))];
+                self.net.count("changes of region", 1);
+                self.ends.push((until, End::Boot(node.id)));
+            }
+            Kind::LateLog => {
+                node.delay_log(self.net.random(|rng| rng.random_range(50..2000)));
+                self.ends.push((until, End::PromptLog(node.id)));
+            }
+            _ => {
+                node.spawn(async move { replica.read_leases().resign().await });
+                self.ends.push((until, End::Restart(node.id)));
             }
         }
     }
@@ -255,6 +308,12 @@ impl Faults {
             End::FastDisk(node) => self.net.conditions(|conditions| _ = conditions.stalled.remove(&node)),
             End::Accept(node) => self.net.conditions(|conditions| _ = conditions.refusing.remove(&node)),
             End::ClocksReturn => nodes.iter().for_each(Node::return_clock),
+            End::PromptLog(node) => nodes[node - 1].delay_log(0),
+            End::Restart(node) if nodes[node - 1].is_up() => {
+                nodes[node - 1].crash(false);
+                nodes[node - 1].boot();
+            }
+            End::Restart(_) => {}
             End::Lossless => self.net.conditions(|conditions| conditions.lost = 0),
         }
     }

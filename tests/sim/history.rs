@@ -24,6 +24,10 @@ pub struct Seen {
     pub ended: Moment,
     /// The highest index that any node had applied at its end.
     pub highest: u64,
+    /// The highest index that any node took for stable at its end.
+    pub stable: u64,
+    /// Whether the node had a read lease at any time in between.
+    pub had_lease: bool,
 }
 
 /// The consistency that a check requested.

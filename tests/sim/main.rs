@@ -5,7 +5,7 @@
 //! - `QUORATE_SIM_SEEDS=5000 cargo test --test sim`: so many more; `QUORATE_SIM_FIRST=1000` begins there.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
 //! - `cargo test --features mutants --test sim`: against bugs on purpose, each of which must be found. With a seed, one run
-//!   against the bug that `QUORATE_MUTANT` names.
+//!   against the bug that `QUORATE_MUTANT` names. `QUORATE_SIM_MUTANTS=lease,rows` leaves out the bugs without such a word.
 //!
 //! A run is a function of its seed: all of a process's randomness comes from it (`entropy.c` is preloaded), its one thread
 //! decides the order of everything, and no clock of the machine is read. A seed that failed is kept in `seeds/`, named after
@@ -17,11 +17,14 @@ mod enforcement_points;
 mod faults;
 mod history;
 mod invariants;
+mod local_reads;
+mod log_streams;
 mod model;
 mod mutants;
 mod net;
 mod node;
 mod observer;
+mod registers;
 mod renewals;
 mod replacements;
 mod rollouts;
@@ -41,9 +44,10 @@ mod workload;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    let names_seeds = ["QUORATE_SIM_SEED", "QUORATE_SIM_SEEDS"].into_iter().any(|name| std::env::var(name).is_ok());
     match std::env::var("QUORATE_SIM_DIR") {
         Ok(dir) => seeds::child(dir.as_ref()),
-        Err(_) if cfg!(feature = "mutants") && std::env::var("QUORATE_SIM_SEED").is_err() => mutants::parent(),
+        Err(_) if cfg!(feature = "mutants") && !names_seeds => mutants::parent(),
         Err(_) => seeds::parent(),
     }
 }

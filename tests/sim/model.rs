@@ -335,6 +335,7 @@ impl State {
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
             | CommandBody::AnnounceMemberChange
+            | CommandBody::ChangeReadLeases(_)
             | CommandBody::CreateStore(_)
             | CommandBody::DeleteStore(_)
             | CommandBody::SetShadow(_)

@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use crate::local_reads::Scenario;
 use crate::seeds::Processes;
 use crate::trace::Tracing;
 
@@ -29,6 +30,19 @@ const MUTANTS: [(&str, &str); 20] = [
     ("rows-share-nothing", "rows of a source"),
     ("position-alone", "rows of a source"),
 ];
+/// The same for bugs that only a run with local reads can show: one for each rule of leases, and two of early answers.
+const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
+    ("write-skips-holders", "no new enemy"),
+    ("reads-do-not-wait", "registers"),
+    ("reads-do-not-wait", "linearizable answers"),
+    ("read-lease-from-reply", "registers"),
+    ("read-lease-without-majority", "registers"),
+    ("read-lease-without-floor", "registers"),
+    ("read-leases-end-with-leader", "registers"),
+    ("read-lease-without-margin", "registers"),
+    ("reverse-reads-unnoticed", "registers"),
+    ("schema-change-unnoticed", "registers"),
+];
 /// One of this many seeds must find a bug.
 const SEEDS: u64 = 200;
 
@@ -36,10 +50,14 @@ const SEEDS: u64 = 200;
 pub fn parent() -> ExitCode {
     let mut processes = Processes::new();
     let mut all = true;
-    for (mutant, invariant) in MUTANTS {
+    let only = std::env::var("QUORATE_SIM_MUTANTS").ok();
+    let is_wanted = |mutant: &str| only.as_ref().is_none_or(|only| only.split(',').any(|part| mutant.contains(part)));
+    let bugs = MUTANTS.map(|bug| (bug, false)).into_iter().chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, true)));
+    for ((mutant, invariant), needs_local_reads) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");
-        let found = (1..=SEEDS).find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
+        let mut seeds = (1..=SEEDS).filter(|seed| !needs_local_reads || Scenario::of(*seed).is_some());
+        let found = seeds.find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
         match found {
             Some(seed) => println!("{mutant}: {broken}, seed {seed}"),
             None => println!("{mutant}: not found by {SEEDS} seeds"),

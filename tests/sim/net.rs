@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::model::Error;
-use quorate::raft::{CallError, Rpc, Transport};
+use quorate::raft::simulation::MessageStream;
+use quorate::raft::{CallError, OrderedStream, Rpc, Transport};
 use quorate::service::{PointEvent, Services, WatchEvent};
 use quorate::wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use rand::rngs::StdRng;
@@ -21,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::Answer;
 use crate::history::Moment;
+use crate::log_streams::{self, Frame};
 use crate::observer::Observer;
 use crate::trace::Trace;
 
@@ -40,6 +43,7 @@ pub enum Packet {
     Client { call: u64, request: Request },
     Answer { call: u64, answer: Answered },
     Event { stream: u64, event: Option<Result<Event, Error>> },
+    Frame(Frame),
 }
 
 /// One message of a stream.
@@ -88,6 +92,10 @@ struct Inner {
     calls: BTreeMap<u64, Call>,
     streams: BTreeMap<u64, Stream>,
     conditions: Conditions,
+    /// The shortest time of a message between two nodes. In half of the runs, nodes are so far apart that appends overlap.
+    quickest: u64,
+    /// How much longer the messages between a node and any other one take, in milliseconds.
+    distances: BTreeMap<usize, u64>,
     /// The votes since [`Net::take_votes`] was last called.
     votes: Vec<Vote>,
     counters: BTreeMap<&'static str, u64>,
@@ -134,6 +142,8 @@ impl Net {
             calls: BTreeMap::new(),
             streams: BTreeMap::new(),
             conditions: Conditions::default(),
+            quickest: if seed.is_multiple_of(2) { 1 } else { 3 },
+            distances: BTreeMap::new(),
             votes: Vec::new(),
             counters: BTreeMap::new(),
             trace,
@@ -183,6 +193,11 @@ impl Net {
         change(&mut self.inner.lock().conditions);
     }
 
+    /// Moves `node` away for good. A message between two nodes takes the distances of both longer; clients are near to all.
+    pub fn set_distance(&self, node: usize, ms: u64) {
+        self.inner.lock().distances.insert(node, ms);
+    }
+
     pub fn observe<T>(&self, with: impl FnOnce(&mut Observer) -> T) -> T {
         with(&mut self.observer.lock())
     }
@@ -214,6 +229,14 @@ impl Net {
         inner.enqueue(at, Delivery { from, to, packet });
     }
 
+    /// Sends a frame of a stream between nodes, to arrive at `earliest` or later. Returns when it does.
+    pub fn send_frame(&self, from: usize, to: usize, earliest: u64, frame: Frame) -> u64 {
+        let mut inner = self.inner.lock();
+        let at = inner.arrival(from, to).max(earliest);
+        inner.enqueue(at, Delivery { from, to, packet: Packet::Frame(frame) });
+        at
+    }
+
     /// Calls `to`. The receiver gets the answer, or nothing if a message was lost.
     pub fn call(&self, from: usize, to: usize, packet: impl FnOnce(u64) -> Packet) -> oneshot::Receiver<Answered> {
         let (answer, answered) = oneshot::channel();
@@ -228,14 +251,15 @@ impl Net {
         answered
     }
 
-    /// Holds a connection to `to`. The receiver is notified when it ends, but perhaps not if the machine stops.
-    pub fn hold(&self, from: usize, to: usize) -> oneshot::Receiver<Answered> {
+    /// Holds a connection to `to`, and returns its number. The receiver is notified when it ends, but perhaps not if the
+    /// machine stops.
+    pub fn connect(&self, from: usize, to: usize) -> (u64, oneshot::Receiver<Answered>) {
         let (answer, answered) = oneshot::channel();
         let mut inner = self.inner.lock();
         inner.next += 1;
         let call = inner.next;
         inner.calls.insert(call, Call { to, from, answer, held: true });
-        answered
+        (call, answered)
     }
 
     /// Makes `node` refuse connections, and ends those that others hold.
@@ -326,6 +350,9 @@ impl Net {
         let mut packets = Vec::with_capacity(keys.len());
         for key in keys {
             let Some(Delivery { from, to, packet }) = inner.queue.remove(&key) else { continue };
+            if matches!(&packet, Packet::Frame(frame) if frame.is_broken.load(Ordering::Relaxed)) {
+                continue;
+            }
             let lost = inner.conditions.lost;
             let unlucky = from != CLIENTS && to != CLIENTS && inner.rng.random_range(0..1000) < lost;
             if inner.conditions.cut.contains(&(from, to)) || unlucky {
@@ -376,12 +403,15 @@ impl Net {
 impl Inner {
     fn arrival(&mut self, from: usize, to: usize) -> u64 {
         let slow = self.conditions.slow.contains(&from) || self.conditions.slow.contains(&to);
+        let distance = |node| self.distances.get(&node).copied().unwrap_or(0);
+        let is_of_client = from == CLIENTS || to == CLIENTS;
+        let (quickest, way) = if is_of_client { (1, 0) } else { (self.quickest, distance(from) + distance(to)) };
         let delay = match self.rng.random_range(0..100) {
             _ if slow => self.rng.random_range(20..400),
             0 => self.rng.random_range(10..200),
-            _ => self.rng.random_range(1..6),
+            _ => self.rng.random_range(quickest..6),
         };
-        self.now + delay
+        self.now + way + delay
     }
 
     /// A caller notices a lost message by its connection's keepalive.
@@ -389,6 +419,10 @@ impl Inner {
         let (caller, call) = match packet {
             Packet::Peer { call, .. } | Packet::Snapshot { call, .. } => (from, *call),
             Packet::Answer { call, .. } => (to, *call),
+            Packet::Frame(frame) => {
+                frame.is_broken.store(true, Ordering::Relaxed);
+                (frame.caller, frame.call)
+            }
             Packet::Client { .. } | Packet::Event { .. } => return,
         };
         let packet = Packet::Answer { call, answer: Answered::Broken { sent: true } };
@@ -401,26 +435,35 @@ impl Inner {
     }
 }
 
+/// A payload in the trace.
+pub fn short_hash(bytes: &[u8]) -> String {
+    blake3::hash(bytes).to_hex()[..16].to_owned()
+}
+
 fn describe(packet: &Packet) -> String {
-    let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex()[..16].to_owned();
     match packet {
-        Packet::Peer { rpc, envelope, .. } => format!("{rpc:?} kind {} {}", envelope.kind, hash(&envelope.payload)),
+        Packet::Peer { rpc, envelope, .. } => {
+            format!("{rpc:?} kind {} {}", envelope.kind, short_hash(&envelope.payload))
+        }
         Packet::Snapshot { parts, .. } => format!("a snapshot in {} parts", parts.len()),
         Packet::Client { call, .. } => format!("request {call}"),
         Packet::Answer { call, answer } => match answer {
-            Answered::Peer(Ok(reply)) => format!("reply to {call} {}", hash(&reply.payload)),
+            Answered::Peer(Ok(reply)) => format!("reply to {call} {}", short_hash(&reply.payload)),
             Answered::Peer(Err(error)) => format!("reply to {call}: {error}"),
             Answered::Client(answer) => format!("answer to {call}: {answer:?}"),
             Answered::Broken { sent } => format!("call {call} is broken, sent: {sent}"),
         },
         Packet::Event { stream, event } => format!("stream {stream}: {event:?}"),
+        Packet::Frame(Frame { call, what, .. }) => format!("stream of the log {call}: {what}"),
     }
 }
 
 /// One node's transport to the others.
 pub struct Wire {
-    pub net: Net,
-    pub me: usize,
+    net: Net,
+    me: usize,
+    /// The last stream for the log to each node.
+    streams: Mutex<BTreeMap<usize, Arc<MessageStream>>>,
 }
 
 /// The peer address of a node.
@@ -429,6 +472,14 @@ pub fn address_of(node: usize) -> String {
 }
 
 impl Wire {
+    pub fn new(net: Net, me: usize) -> Self {
+        Self { net, me, streams: Mutex::default() }
+    }
+
+    fn open_stream(&self, to: usize) -> Option<Arc<MessageStream>> {
+        self.streams.lock().get(&to).filter(|stream| !stream.is_closed()).cloned()
+    }
+
     fn to(address: &str) -> usize {
         let number = address.strip_prefix("node-").and_then(|rest| rest.strip_suffix(":1"));
         number.and_then(|number| number.parse().ok()).expect("the simulation gave out all addresses")
@@ -452,8 +503,20 @@ impl Wire {
 impl Transport for Wire {
     fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>> {
         let to = Self::to(address);
+        if let Some(stream) = self.open_stream(to).filter(|_| rpc == Rpc::Raft) {
+            return stream.enqueue(envelope);
+        }
         let answered = self.net.call(self.me, to, |call| Packet::Peer { call, rpc, envelope });
-        Self::reply(address.to_owned(), answered).boxed()
+        let open_stream = move |reply: &Result<Reply, CallError>| {
+            if rpc == Rpc::Raft && reply.is_ok() {
+                self.streams.lock().insert(to, log_streams::open(&self.net, self.me, to));
+            }
+        };
+        Self::reply(address.to_owned(), answered).inspect(open_stream).boxed()
+    }
+
+    fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {
+        self.open_stream(Self::to(address)).filter(|stream| stream.keeps_order()).map(|stream| stream as _)
     }
 
     fn send_snapshot(
@@ -472,7 +535,7 @@ impl Transport for Wire {
     }
 
     fn interrupted(&self, address: &str) -> BoxFuture<'_, ()> {
-        let ended = self.net.hold(self.me, Self::to(address));
+        let (_, ended) = self.net.connect(self.me, Self::to(address));
         ended.map(drop).boxed()
     }
 }

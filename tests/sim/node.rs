@@ -3,6 +3,7 @@
 //! A crash drops the runtime with everything in it. A paused node does not run; afterwards its clock jumps, like that
 //! of a stopped process. The parts are assembled as in `quorate::node`.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -23,12 +24,14 @@ use quorate::wire::quorate::peer::Reply;
 use quorate::wire::quorate::peer::peer_service_server::PeerService;
 use rand::RngExt;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 use tonic::{Request, Status};
 
 use crate::disk::Disk;
 use crate::history::EPOCH;
 use crate::invariants::clock_jumps::JUMP_MS;
+use crate::local_reads::DRIFT;
 use crate::net::{Answered, CLIENTS, Net, Packet, Vote, Wire, address_of};
 use crate::volumes::copy_folder;
 
@@ -84,7 +87,12 @@ pub struct Node {
     clock: Arc<Clock>,
     /// The rate of its monotonic clock, in thousandths.
     pub rate: u64,
+    /// The region that it names when it starts.
+    pub region: &'static str,
     settings: Settings,
+    /// How much later than other messages the log reaches it, and what is held back, with the time when it came.
+    log_delay: u64,
+    late_log: VecDeque<(u64, Packet)>,
     /// The time until which it ran.
     ran: u64,
     running: Option<Running>,
@@ -100,11 +108,13 @@ pub struct Settings {
     pub keep_entries: u64,
     /// When the feature level is raised, if ever. Until then the nodes behave like those of the version before.
     pub raise_at: Option<u64>,
+    /// With local reads, the slowest rate of a monotonic clock. The others are close to it.
+    pub slowest_rate: Option<u64>,
 }
 
 impl Node {
     pub fn new(id: usize, voter: bool, net: Net, dir: PathBuf, settings: Settings) -> Self {
-        let rate = any_rate(&net);
+        let rate = any_rate(&net, settings);
         let kept = DurableState {
             log: Arc::new(Disk::new(id, net.clone())),
             state: Arc::default(),
@@ -120,7 +130,10 @@ impl Node {
             kept,
             clock: Arc::default(),
             rate,
+            region: if id.is_multiple_of(2) { "east" } else { "west" },
             settings,
+            log_delay: 0,
+            late_log: VecDeque::new(),
             ran: 0,
             running: None,
             paused: false,
@@ -138,6 +151,17 @@ impl Node {
 
     pub fn pause(&mut self, paused: bool) {
         self.paused = paused;
+    }
+
+    /// Ends a pause of `ms`, of which its monotonic clock shows nothing.
+    pub fn thaw(&mut self, ms: u64) {
+        self.paused = false;
+        self.running.as_mut().expect("the node is up").booted += ms;
+    }
+
+    /// Holds appends and snapshots back for `ms`. Heartbeats and leases pass.
+    pub fn delay_log(&mut self, ms: u64) {
+        self.log_delay = ms;
     }
 
     pub fn log(&self) -> &Disk {
@@ -175,6 +199,17 @@ impl Node {
         self.running.as_ref().and_then(|running| running.replica.lock().clone())
     }
 
+    /// Asks it once to give local reads to these regions. The task says whether that was acknowledged.
+    pub fn switch_local_reads(&self, regions: &[&str]) -> Option<JoinHandle<bool>> {
+        let replica = self.replica()?;
+        let regions = regions.iter().map(|region| PlaceName::new(region).expect("a name")).collect();
+        Some(
+            self.spawn(
+                async move { replica.set_local_reads(regions, monotonic() + Duration::from_secs(5)).await.is_ok() },
+            ),
+        )
+    }
+
     pub fn has_joined(&self) -> bool {
         *self.kept.joined.lock()
     }
@@ -194,6 +229,7 @@ impl Node {
         let Some(running) = self.running.take() else { return };
         self.paused = false;
         drop(running);
+        self.late_log.clear();
         self.net.crashed(self.id);
         // The log's own buffer is in the process, so unsynced writes may be lost either way.
         self.kept.log.crash();
@@ -230,6 +266,7 @@ impl Node {
     pub fn copy_to(&self, id: usize) -> Self {
         let dir = self.kept.dir.with_extension("copy");
         let mut copy = Self::new(id, self.voter, self.net.clone(), dir.clone(), self.settings);
+        copy.region = self.region;
         copy.put_back(self.volume_image(id, dir));
         self.net.observe(|observer| observer.replaced(id));
         copy
@@ -243,7 +280,7 @@ impl Node {
     }
 
     /// Runs `task` in the process of a node that is up.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+    pub fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         self.running.as_ref().expect("the node is up").runtime.spawn(task)
     }
 
@@ -270,6 +307,7 @@ impl Node {
             clock: Arc::clone(&self.clock),
             membership: Arc::clone(&self.kept.membership),
             voter: self.voter,
+            region: self.region,
             joined: Arc::clone(&self.kept.joined),
             peers: peers.clone(),
             services: Arc::clone(&services),
@@ -300,7 +338,12 @@ impl Node {
             return;
         }
         let until = running.begun + Duration::from_millis((now - running.booted) * self.rate / 1000);
-        let packets = self.net.due(self.id);
+        let is_late = self.log_delay > 0 || !self.late_log.is_empty();
+        let (late, mut packets): (Vec<_>, Vec<_>) =
+            self.net.due(self.id).into_iter().partition(|packet| is_late && is_of_log(packet));
+        self.late_log.extend(late.into_iter().map(|packet| (now, packet)));
+        let due = self.late_log.partition_point(|(came, _)| came + self.log_delay <= now);
+        packets.extend(self.late_log.drain(..due).map(|(_, packet)| packet));
         running.runtime.block_on(async {
             let behind = until.saturating_duration_since(tokio::time::Instant::now());
             if behind > Duration::from_millis(25) {
@@ -318,6 +361,7 @@ impl Node {
     fn refuse(&self, packet: Packet) {
         let call = match packet {
             Packet::Peer { call, .. } | Packet::Snapshot { call, .. } | Packet::Client { call, .. } => call,
+            Packet::Frame(frame) => frame.call,
             Packet::Answer { .. } | Packet::Event { .. } => return,
         };
         let to = self.net.caller(call);
@@ -330,6 +374,11 @@ impl Node {
         match packet {
             Packet::Answer { call, answer } => net.answered(call, answer),
             Packet::Event { .. } => {}
+            Packet::Frame(frame) => {
+                if !(frame.arrive)(&running.peers) {
+                    net.answer(me, frame.caller, frame.call, Answered::Broken { sent: true });
+                }
+            }
             Packet::Client { call, request } => {
                 let services = Arc::clone(&running.services);
                 tokio::spawn(async move {
@@ -380,6 +429,10 @@ impl Node {
     }
 }
 
+fn is_of_log(packet: &Packet) -> bool {
+    matches!(packet, Packet::Frame(_) | Packet::Snapshot { .. } | Packet::Peer { rpc: Rpc::Raft, .. })
+}
+
 fn outcome(me: usize, reply: Result<Reply, Status>) -> Result<Reply, CallError> {
     reply.map_err(|status| CallError::from_status(address_of(me), &status))
 }
@@ -394,6 +447,7 @@ struct Boot {
     clock: Arc<Clock>,
     membership: Arc<Mutex<Option<NodeIdentity>>>,
     voter: bool,
+    region: &'static str,
     joined: Arc<Mutex<bool>>,
     peers: PeerServer,
     services: Arc<Services>,
@@ -407,7 +461,7 @@ impl Boot {
         ReplicaDependencies {
             log: Arc::clone(&self.log) as _,
             state: Arc::clone(&self.state),
-            transport: Arc::new(Wire { net: self.net.clone(), me: self.id }),
+            transport: Arc::new(Wire::new(self.net.clone(), self.id)),
             clock: Arc::clone(&self.clock) as _,
         }
     }
@@ -420,13 +474,13 @@ impl Boot {
         let membership = if self.id == 1 {
             NodeIdentity { lineage: LINEAGE, node_id: NodeIdentity::FIRST_NODE_ID }
         } else {
-            let transport = Arc::new(Wire { net: self.net.clone(), me: self.id });
+            let transport = Arc::new(Wire::new(self.net.clone(), self.id));
             loop {
                 match request_admission(
                     Arc::clone(&transport) as _,
                     &[address_of(1)],
                     self.address(),
-                    announcement(self.id),
+                    announcement(self.region),
                 )
                 .await
                 {
@@ -466,7 +520,7 @@ impl Boot {
             disk: quorate::raft::DiskOptions::default(),
             // Every other node has the graph in memory, so that nodes with and without it must agree.
             graph_bytes: if self.id % 2 == 1 { 64 << 20 } else { 0 },
-            announcement: announcement(self.id),
+            announcement: announcement(self.region),
         };
         let replica = match self.foundation().start(options).await {
             Ok(replica) => replica,
@@ -505,7 +559,7 @@ impl Boot {
     /// Any node could be asked; the first one is.
     async fn raise_level(&self, replica: &Arc<Replica>) {
         let Some(at) = self.settings.raise_at.filter(|_| self.id == 1) else { return };
-        let to = announcement(self.id).levels.highest;
+        let to = announcement(self.region).levels.highest;
         while replica.settings().level < to {
             if self.net.now() >= at {
                 // This fails if a member does not answer, and is then repeated.
@@ -529,18 +583,20 @@ impl Boot {
     }
 }
 
-/// The announcement of a node. Every other node is in the same region.
-fn announcement(id: usize) -> Announcement {
-    let region = if id.is_multiple_of(2) { "east" } else { "west" };
+/// The announcement of a node.
+fn announcement(region: &str) -> Announcement {
     let locality = Locality { region: Some(PlaceName::new(region).expect("a name")), zone: None };
     Announcement { levels: SupportedLevels::supported_here(), locality }
 }
 
 /// A monotonic clock's rate: right, a little wrong, or very wrong.
-fn any_rate(net: &Net) -> u64 {
-    net.random(|rng| match rng.random_range(0..10) {
-        0..4 => 1000,
-        4..8 => rng.random_range(950..1050),
-        _ => rng.random_range(700..1400),
+fn any_rate(net: &Net, settings: Settings) -> u64 {
+    net.random(|rng| match (settings.slowest_rate, rng.random_range(0..10)) {
+        (None, 0..4) => 1000,
+        (None, 4..8) => rng.random_range(950..1050),
+        (None, _) => rng.random_range(700..1400),
+        (Some(slowest), 0..4) => slowest,
+        (Some(slowest), 4..8) => slowest + DRIFT,
+        (Some(slowest), _) => slowest + rng.random_range(0..DRIFT),
     })
 }

@@ -9,6 +9,7 @@ use crate::disk::Disk;
 use crate::history::WallClocks;
 use crate::invariants::election_safety::Elections;
 use crate::invariants::log_matching::LogMatching;
+use crate::invariants::read_leases::Leases;
 
 /// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,7 @@ pub struct Violation {
 pub struct Observer {
     pub elections: Elections,
     pub log_matching: LogMatching,
+    pub leases: Leases,
     /// The entries that any node applied, by index: the log of the cluster.
     committed: BTreeMap<u64, Vec<u8>>,
     /// When each entry was first seen to be applied.
@@ -109,6 +111,7 @@ impl Observer {
         };
         all.extend(of("election safety", self.elections.broken()));
         all.extend(of("log matching", self.log_matching.broken()));
+        all.extend(of("leases are covered", self.leases.broken()));
         all
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate::consistency::Zookie;
 use quorate::model::{ErrorCode, Language};
 use quorate::raft::{Replica, ReplicaStatus, Role};
 use rand::RngExt;
@@ -16,13 +17,15 @@ use crate::enforcement_points::EnforcedIndex;
 use crate::faults::Faults;
 use crate::history::{Mode, Op, OperationResult, WallClocks};
 use crate::invariants::{
-    clock_jumps, exactly_once, expiration_grace, fences, monotonic_zookies, no_new_enemy, staleness, store_isolation,
-    suspended_stay_out, watch_completeness,
+    clock_jumps, exactly_once, expiration_grace, fences, linearizable_answers, monotonic_zookies, no_new_enemy,
+    staleness, store_isolation, suspended_stay_out, watch_completeness,
 };
+use crate::local_reads::{DRIFT, Scenario};
 use crate::model::Model;
 use crate::net::{CLIENTS, Net, Packet};
 use crate::node::{Node, Settings};
 use crate::observer::Violation;
+use crate::registers::Registers;
 use crate::stores::ask_all;
 use crate::trace::{Trace, Tracing};
 
@@ -48,24 +51,28 @@ pub struct World {
     pub net: Net,
     pub nodes: Vec<Node>,
     /// How many of them vote, from the first on.
-    voters: usize,
+    pub voters: usize,
     clients: Runtime,
     begun: tokio::time::Instant,
 }
 
 pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let net = Net::new(seed, Trace::new(tracing));
+    let scenario = Scenario::of(seed);
     let (voters, learners, settings) = net.random(|rng| {
         let settings = Settings {
             snapshot_after_entries: rng.random_range(15..200),
             keep_entries: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..50) },
             raise_at: match rng.random_range(0..10) {
+                _ if scenario.is_some() => Some(0),
                 0..5 => Some(0),
                 5..8 => Some(rng.random_range(2_000..12_000)),
                 _ => None,
             },
+            slowest_rate: scenario
+                .map(|it| if it == Scenario::Silence || rng.random_bool(0.5) { 1000 } else { 1000 - DRIFT }),
         };
-        (if rng.random_bool(0.75) { 3 } else { 5 }, rng.random_range(0..=2), settings)
+        (if rng.random_bool(0.75) { 3 } else { 5 }, rng.random_range(usize::from(scenario.is_some())..=2), settings)
     });
     net.tell(|| format!("{voters} voters, {learners} learners, {settings:?}"));
     let node = |id: usize| Node::new(id, id <= voters, net.clone(), dir.join(id.to_string()), settings);
@@ -74,7 +81,10 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let begun = clients.block_on(async { tokio::time::Instant::now() });
     let mut world =
         World { net: net.clone(), voters, nodes: (1..=voters + learners).map(node).collect(), clients, begun };
-    world.run();
+    world.run(scenario);
+    if settings.raise_at.is_none() && world.try_switch(&["west"]) {
+        net.observe(|observer| observer.violation("feature levels", "local reads began at level 1".to_owned()));
+    }
     world.outcome()
 }
 
@@ -110,6 +120,7 @@ impl World {
         if let Some(status) = node.status() {
             let now = self.net.now();
             self.net.observe(|observer| observer.look(node.id, now, &status, node.log()));
+            self.net.observe(|observer| observer.leases.look(node, now, &status));
             if !node.runs_from_image {
                 fences::expect_none(&self.net, node.id, &status);
             }
@@ -126,7 +137,7 @@ impl World {
                 match packet {
                     Packet::Answer { call, answer } => self.net.answered(call, answer),
                     Packet::Event { stream, event } => self.net.streamed(stream, event),
-                    Packet::Peer { .. } | Packet::Snapshot { .. } | Packet::Client { .. } => {}
+                    Packet::Peer { .. } | Packet::Snapshot { .. } | Packet::Client { .. } | Packet::Frame(_) => {}
                 }
             }
             tokio::time::sleep_until(self.begun + Duration::from_millis(self.net.now())).await;
@@ -145,7 +156,8 @@ impl World {
         self.net.observe(|observer| observer.violation("liveness", format!("{what}: {}", states.join("; "))));
     }
 
-    fn run(&mut self) {
+    fn run(&mut self, scenario: Option<Scenario>) {
+        let placed = scenario.map(|scenario| (scenario, self.place_nodes(scenario)));
         for node in &mut self.nodes {
             node.boot();
         }
@@ -159,6 +171,16 @@ impl World {
             return self.stuck("no schema was written");
         }
         let first = self.clients.block_on(schema).expect("the client does not panic");
+        let Some((scenario, distance)) = placed else { return self.work_under_faults(clients, first, false) };
+        let Some(registers) = self.run_client(Registers::open(clients.clone())) else { return };
+        if self.begin_local_reads(scenario, distance).is_some() {
+            self.work_under_faults(clients, first, true);
+        }
+        self.verify_local_reads(&registers);
+    }
+
+    /// Starts all clients and the faults, heals the cluster, and checks the results. `first` is the token of the first schema.
+    fn work_under_faults(&mut self, clients: Clients, first: Zookie, has_local_reads: bool) {
         let changes = self.net.random(|rng| rng.random_range(0.2..0.8));
         let count = self.net.random(|rng| rng.random_range(4..12));
         for _ in 0..count {
@@ -185,7 +207,7 @@ impl World {
             self.clients.spawn(clients.clone().decide(Arc::clone(&enforced), fastest));
         }
         self.clients.spawn(clients.clone().await_points(enforced));
-        let mut faults = Some(Faults::new(self.net.clone()));
+        let mut faults = Some(Faults::new(self.net.clone(), has_local_reads));
         self.until(FAULTS_MS, &mut faults, |_| false);
         if let Some(mut faults) = faults {
             faults.heal(&mut self.nodes);
@@ -217,12 +239,14 @@ impl World {
         }
     }
 
-    /// Runs until a client has done its `work`.
-    pub fn run_client(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+    /// Runs until a client has done its `work`, and returns the result; `None` if it never has.
+    pub fn run_client<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let working = self.clients.spawn(work);
         if !self.until(RECOVERY_MS, &mut None, |_| working.is_finished()) {
             self.stuck("a client waits for ever");
+            return None;
         }
+        Some(self.clients.block_on(working).expect("the client does not panic"))
     }
 
     /// The nodes that follow one leader and have its whole log, with the leader first; `None` unless all its members do.
@@ -273,6 +297,7 @@ impl World {
         let results = [
             ("the log is known", model.missing.iter().map(|index| format!("entry {index} was never seen")).collect()),
             ("no new enemy", no_new_enemy::broken(history, model)),
+            ("linearizable answers", linearizable_answers::broken(history, model)),
             ("staleness", staleness::broken(history, &rates)),
             ("the suspended stay out", suspended_stay_out::broken(history, &board.suspensions, model, &rates)),
             ("monotonic zookies", monotonic_zookies::broken(history)),
@@ -315,6 +340,11 @@ impl World {
             }
             OperationResult::Check { .. } | OperationResult::Change { .. } => false,
         });
+        how_many(
+            "early answers",
+            &|op| matches!(op.did, OperationResult::Check { mode: Mode::Full, found: Ok((index, _)), .. } if index > op.seen.stable),
+        );
+        self.net.count("zookies that went back", linearizable_answers::overtaken(history).len() as u64);
         how_many("states refused for a suspension", &|op| {
             matches!(op.did, OperationResult::Check { found: Err(ErrorCode::SubjectSuspended), .. })
         });

@@ -50,11 +50,13 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Counters that must not be 0 after many runs, or the runs prove nothing.
-const NEEDED: [&str; 40] = [
+const NEEDED: [&str; 51] = [
     "answers of points",
     "answers that hang on time",
+    "appends that overlapped",
     "bounded answers of learners",
     "bounded reads refused",
+    "changes of region",
     "copies",
     "members replaced",
     "models replaced",
@@ -64,14 +66,20 @@ const NEEDED: [&str; 40] = [
     "checks that wait",
     "clocks that jumped together",
     "deletions gone on with",
+    "early answers",
     "expired and created anew",
     "expired and removed",
     "expired and renewed before the removal",
     "faults",
+    "holders given up",
     "keys refused",
+    "leases released",
+    "leases that ran out",
     "messages lost",
     "positions of a source",
     "reads beside slow disks",
+    "reads of registers",
+    "reads under a lease",
     "refused by the living",
     "repairs of the time",
     "repeated at once",
@@ -79,18 +87,21 @@ const NEEDED: [&str; 40] = [
     "replacements that came second",
     "schemas",
     "schemas replaced",
+    "scripted histories",
     "snapshots delegated",
     "snapshots sent",
     "states refused for a suspension",
     "stores created",
     "stores deleted",
     "streams",
+    "streams of the log broken",
     "suspensions ended by time",
     "suspensions enforced",
     "transactions",
     "unsynced writes lost",
     "voters that lost power",
     "writes enforced",
+    "zookies that went back",
 ];
 /// From this number on, runs are many.
 const MANY: usize = 100;

@@ -48,7 +48,7 @@ impl World {
     }
 
     /// The status of the leader of the latest term.
-    fn leader(&self) -> Option<ReplicaStatus> {
+    pub fn leader(&self) -> Option<ReplicaStatus> {
         let all = (1..=self.nodes.len()).filter_map(|host| self.status_of(host));
         all.filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)
     }
@@ -59,7 +59,7 @@ impl World {
         (1..=self.nodes.len()).all(|host| self.status_of(host).is_some_and(follows))
     }
 
-    fn wait(&mut self, ms: u64) {
+    pub fn wait(&mut self, ms: u64) {
         self.until(ms, &mut None, |_| false);
     }
 
@@ -124,7 +124,14 @@ impl World {
 
     /// Removes the member while it runs, and joins an empty node at its address.
     fn replace(&mut self, host: usize) {
-        let (Some(status), Some(first)) = (self.status_of(host), self.nodes[0].replica()) else { return };
+        if self.remove(host).is_some() {
+            self.join_empty(host);
+        }
+    }
+
+    /// Removes a member, which goes on running; `None` if it was not removed.
+    pub fn remove(&mut self, host: usize) -> Option<()> {
+        let (status, first) = (self.status_of(host)?, self.nodes[0].replica()?);
         self.net.tell(|| format!("fault: node {host} is replaced"));
         self.net.count("members replaced", 1);
         let change = MemberChange::Remove { node_id: status.node_id };
@@ -134,8 +141,14 @@ impl World {
             }
         });
         if !self.until(STEP_LIMIT_MS, &mut None, |_| removal.is_finished()) {
-            return self.stuck("a member cannot be removed");
+            self.stuck("a member cannot be removed");
+            return None;
         }
+        Some(())
+    }
+
+    /// Joins an empty node at the address of one that was removed.
+    pub fn join_empty(&mut self, host: usize) {
         self.nodes[host - 1].crash(false);
         self.nodes[host - 1].wipe();
         self.nodes[host - 1].boot();

@@ -227,9 +227,9 @@ fn any_preconditions(rng: &mut StdRng) -> Vec<Precondition> {
 }
 
 /// A filter for exactly the tuple of `key`.
-fn filter_of(key: &TupleKey) -> TupleFilter {
+pub fn filter_of(key: &TupleKey) -> TupleFilter {
     TupleFilter {
-        resource_type: Some(TypeName::new("document").expect("valid")),
+        resource_type: Some(key.resource.object_type.clone()),
         resource_id: Some(ObjectId::new(key.resource.object_id.as_str()).expect("valid")),
         relation: Some(key.relation.clone()),
         subject: Some(SubjectFilter {

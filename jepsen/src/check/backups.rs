@@ -8,7 +8,7 @@ use crate::oracle::State;
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Backups);
-    let timeline = Timeline::of(&record.operations);
+    let timeline = Timeline::of(record);
     let mut backups = Vec::new();
     for fault in &record.faults {
         let Some(backup) = fault.backup() else { continue };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::local_reads::early_answers;
 use super::{Property, Record, Verdict};
 use crate::history::{Answer, Failure, FaultKind, FaultRecord, Mode, Operation, Outcome, Request, Workload};
 
@@ -32,6 +33,9 @@ const PINNED: &str = "checks by a version that was named";
 const CONDITIONAL: &str = "conditional answers";
 const REMOVALS: &str = "expired relationships that were removed";
 const LATE_PACKETS: &str = "packets between regions";
+const READS_BY_LEASE: &str = "reads under a lease";
+const EARLY_ANSWERS: &str = "checks that a later read went back behind";
+const LOST_LEASES: &str = "read leases that ran out";
 const ELSEWHERE: &str = "answers in another store";
 const BY_LEARNERS: &str = "answers of learners";
 const BY_EDGES: &str = "answers of edges";
@@ -109,6 +113,12 @@ pub(super) fn counts(record: &Record) -> BTreeMap<String, u64> {
     let states: BTreeSet<u64> = record.rows.iter().map(|row| row.version).collect();
     add(REPEATED, (record.rows.len() - states.len()) as u64);
     add(LATE_PACKETS, record.settings.late_packets);
+    let local_reads = &record.settings.local_reads;
+    if !local_reads.regions.is_empty() {
+        add(READS_BY_LEASE, local_reads.reads_by_lease);
+        add(EARLY_ANSWERS, early_answers(record).len() as u64);
+        add(LOST_LEASES, local_reads.lost_leases);
+    }
     let at_work = record.watches.iter().filter(|session| !session.whole);
     add(WATCH_ENTRIES, at_work.map(|session| session.entries.len() as u64).sum());
     let bit = |fault: &&FaultRecord| fault.effective == Some(true);
@@ -171,6 +181,9 @@ impl Thresholds {
             (CONDITIONAL, self.conditional),
             (REMOVALS, self.removals),
             (LATE_PACKETS, self.late_packets),
+            (READS_BY_LEASE, self.reads_by_lease),
+            (EARLY_ANSWERS, self.early_answers),
+            (LOST_LEASES, self.lost_leases),
             (ELSEWHERE, self.elsewhere),
             (BY_LEARNERS, self.by_learners),
             (BY_EDGES, self.by_edges),
@@ -253,6 +266,15 @@ pub struct Thresholds {
     /// Packets between regions that were delayed.
     #[serde(default)]
     pub late_packets: u64,
+    /// Reads that nodes answered under a lease.
+    #[serde(default)]
+    pub reads_by_lease: u64,
+    /// Checks that were answered before their index was stable, as the lower index of a later read shows.
+    #[serde(default)]
+    pub early_answers: u64,
+    /// Read leases that ended while their nodes should have held one.
+    #[serde(default)]
+    pub lost_leases: u64,
     /// Answers in the store beside the default one.
     #[serde(default)]
     pub elsewhere: u64,

@@ -8,7 +8,7 @@ use crate::history::{Answer, Mode};
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Edges);
-    let timeline = Timeline::of(&record.operations);
+    let timeline = Timeline::of(record);
     let ceiling_ms = record.settings.ceiling_ms;
     let too_old = format!("allows something, and {ceiling_ms} ms before it began there was an answer of");
     for operation in &record.edges {
@@ -17,14 +17,19 @@ pub(super) fn check(record: &Record) -> Verdict {
                 at_least(&mut verdict, operation, (token.index, token.from), "and it asked for at least");
             }
             Some(Mode::Full) => {
-                let least = timeline.before(operation.start);
+                let least = timeline.owed_by(operation, operation.start);
                 at_least(&mut verdict, operation, least, "and before it began there was an answer of");
             }
             Some(Mode::Stale(_) | Mode::Lag(_) | Mode::Minimal) => {}
             Some(Mode::Exact(_) | Mode::Past(_)) | None => continue,
         }
         if operation.answer().is_some_and(allows) {
-            at_least(&mut verdict, operation, timeline.before(older(operation.start, ceiling_ms)), &too_old);
+            at_least(
+                &mut verdict,
+                operation,
+                timeline.owed_by(operation, older(operation.start, ceiling_ms)),
+                &too_old,
+            );
         }
     }
     verdict

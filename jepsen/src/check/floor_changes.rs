@@ -51,7 +51,7 @@ pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Floors);
     let versions = versions(record);
     let Some(lasting) = floors(record).filter(|_| versions.len() > 1) else { return verdict };
-    let timeline = Timeline::of(&record.operations);
+    let timeline = Timeline::of(record);
     let ceiling_ms = record.settings.ceiling_ms;
     for operation in record.operations.iter().filter(|operation| operation.workload == Workload::Floor) {
         let Some(mode) = operation.request.mode().filter(|_| above(lasting, operation).is_none()) else { continue };
@@ -75,7 +75,7 @@ pub(super) fn check(record: &Record) -> Verdict {
                 let possible = in_force(index);
                 let raised = answer.beside().is_some_and(|beside| beside.raised.is_some());
                 let is_met = |floor: &Option<Floor>| {
-                    let least = floor.map_or(0, |floor| least_by(&timeline, floor, operation.start).0);
+                    let least = floor.map_or(0, |floor| least_by(&timeline, floor, operation).0);
                     index >= least && raised == floor.is_some_and(|floor| is_raised(floor, mode, ceiling_ms))
                 };
                 verdict.expect(possible.iter().any(is_met), here, || {

@@ -22,18 +22,18 @@ pub(super) fn above(floors: &Floors, operation: &Operation) -> Option<Floor> {
     })
 }
 
-/// The least index that a floor allows for a question that began at `start`, and the operation that named that index.
-pub(super) fn least_by(timeline: &Timeline, floor: Floor, start: u64) -> (u64, u64) {
+/// The least index that a floor allows for a question, and the operation that named that index.
+pub(super) fn least_by(timeline: &Timeline, floor: Floor, read: &Operation) -> (u64, u64) {
     match floor {
-        Floor::Full => timeline.before(start),
-        Floor::Stale(ms) => timeline.before(older(start, ms)),
+        Floor::Full => timeline.owed_by(read, read.start),
+        Floor::Stale(ms) => timeline.before(older(read.start, ms)),
     }
 }
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Floors);
     let Some(floors) = floors(record) else { return verdict };
-    let timeline = Timeline::of(&record.operations);
+    let timeline = Timeline::of(record);
     for operation in &record.operations {
         let (Some(floor), Some(mode)) = (above(floors, operation), operation.request.mode()) else { continue };
         let operations = [operation.index];
@@ -55,7 +55,7 @@ pub(super) fn check(record: &Record) -> Verdict {
             Floor::Full => "before it began".to_owned(),
             Floor::Stale(ms) => format!("{ms} ms before it began"),
         };
-        let least = least_by(&timeline, floor, operation.start);
+        let least = least_by(&timeline, floor, operation);
         at_least(&mut verdict, operation, least, &format!("its type has a floor, and {why} there was an answer of"));
         let says = beside.raised.is_some();
         let should = is_raised(floor, mode, record.settings.ceiling_ms);

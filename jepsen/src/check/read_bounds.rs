@@ -10,7 +10,7 @@ use crate::history::{Floor, Floors, Mode, Operation, Outcome, Workload};
 
 /// What the bounds of a record's operations are computed from.
 pub(super) struct Bounds<'a> {
-    timeline: Timeline,
+    timeline: Timeline<'a>,
     floors: Option<&'a Floors>,
     ceiling_ms: u64,
     /// When changes were first sent, in order, each with the lowest index of it and of all that were sent later.
@@ -28,7 +28,7 @@ impl<'a> Bounds<'a> {
             least = least.min(*index);
             *index = least;
         }
-        let timeline = Timeline::of(&record.operations);
+        let timeline = Timeline::of(record);
         let ceiling_ms = record.settings.ceiling_ms;
         Self { timeline, floors: floors(record), ceiling_ms, later }
     }
@@ -37,17 +37,18 @@ impl<'a> Bounds<'a> {
     /// one that names a time.
     pub(super) fn least(&self, operation: &Operation) -> Option<u64> {
         let before = |ms: u64| self.timeline.before(older(operation.start, ms)).0;
+        let owed = |ms: u64| self.timeline.owed_by(operation, older(operation.start, ms)).0;
         let asked = match operation.request.mode()? {
             Mode::Exact(token) => return Some(token.index),
             Mode::Past(_) => return None,
-            Mode::Full => before(0),
-            Mode::Fresh(token) => token.index.max(before(self.ceiling_ms)),
-            Mode::Stale(ms) => before(ms.min(self.ceiling_ms)),
-            Mode::Lag(entries) => before(0).saturating_sub(entries).max(before(self.ceiling_ms)),
-            Mode::Minimal => before(self.ceiling_ms),
+            Mode::Full => owed(0),
+            Mode::Fresh(token) => token.index.max(owed(self.ceiling_ms)),
+            Mode::Stale(ms) => owed(ms.min(self.ceiling_ms)),
+            Mode::Lag(entries) => before(0).saturating_sub(entries).max(owed(self.ceiling_ms)),
+            Mode::Minimal => owed(self.ceiling_ms),
         };
         let demanded = match self.floors.and_then(|floors| above(floors, operation)) {
-            Some(Floor::Full) => before(0),
+            Some(Floor::Full) => owed(0),
             Some(Floor::Stale(ms)) => before(ms),
             None => 0,
         };

@@ -1,5 +1,6 @@
 //! The log's index as a certificate: if indexes never contradict real time, and each answer is right for its index, then the
 //! order of the log is the order in which everything happened. Linear in the history, where a search would be exponential.
+//! [`super::local_reads`] has what differs with local reads.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::history::{Mode, Operation, Request, Workload};
 const NS_PER_MS: u64 = 1_000_000;
 
 pub(super) fn check(record: &Record) -> Vec<Verdict> {
-    let timeline = Timeline::of(&record.operations);
+    let timeline = Timeline::of(record);
     vec![
         write_order(record, &timeline),
         fully_consistent(record, &timeline),
@@ -53,7 +54,7 @@ fn fully_consistent(record: &Record, timeline: &Timeline) -> Verdict {
         at_least(
             &mut verdict,
             operation,
-            timeline.before(operation.start),
+            timeline.owed_by(operation, operation.start),
             "and before it began there was an answer of",
         );
     }
@@ -121,7 +122,7 @@ fn staleness(record: &Record, timeline: &Timeline) -> Verdict {
             }
             Some(Mode::Full | Mode::Exact(_) | Mode::Past(_)) | None => continue,
         };
-        let least = timeline.before(older(operation.start, bound_ms));
+        let least = timeline.owed_by(operation, older(operation.start, bound_ms));
         at_least(&mut verdict, operation, least, &format!("and {bound_ms} ms before it began there was an answer of"));
     }
     verdict

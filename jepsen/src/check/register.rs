@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::wgl::{Action, Call, SearchResult, search};
 use super::{Property, Record, Verdict};
-use crate::history::{Answer, Failure, Mode, Operation, Outcome, Request, Update, Workload};
+use crate::history::{Answer, Failure, Mode, Operation, Outcome, Relationship, Request, Update, Workload};
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Registers);
@@ -53,6 +53,14 @@ fn actions_of(operation: &Operation) -> Vec<(String, Action)> {
             let mut values: Vec<&str> = relationships.iter().map(|found| found.subject.id.as_str()).collect();
             values.sort_unstable();
             vec![(id.clone(), Action::Is(values.join(" ")))]
+        }
+        Request::Check { mode: Mode::Full, questions } => {
+            let Some(Answer::Decided { allowed, .. }) = operation.answer() else { return Vec::new() };
+            let action = |(asked, allowed): (&Relationship, &bool)| {
+                let value = asked.subject.id.clone();
+                (asked.id.clone(), if *allowed { Action::Is(value) } else { Action::IsNot(value) })
+            };
+            questions.iter().zip(allowed).map(action).collect()
         }
         Request::List { .. }
         | Request::Check { .. }

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::allowed_errors::unexpected;
-use super::answers::{Truth, Verdicts};
+use super::answers::{Truth, Verdicts, who};
 use super::clocks::Clocks;
 use super::expiration::Removals;
+use super::local_reads::{EarlyAnswer, early_answers};
 use super::pinned_schemas;
 use super::schema_versions::{Schemas, Wrong, turn_of};
 use super::suspensions;
@@ -41,6 +42,7 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
         verdicts: Verdicts::new(Property::Answers),
         of_edges: Verdicts::new(Property::Edges),
         nodes: record.settings.voters + record.settings.learners,
+        real_time: Verdict::new(Property::RealTime),
         once: Verdict::new(Property::ExactlyOnce),
         watch: Verdict::new(Property::Watch),
         removals: Removals::of(record),
@@ -68,10 +70,14 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
         all.filter_map(|operation| Some((operation.answered_at()?, operation))).collect();
     answers.sort_by_key(|(index, operation)| (*index, operation.index));
     let mut answers = answers.into_iter().peekable();
+    let mut early = early_answers(record).into_iter().peekable();
     let mut unplaced = UnindexedOutcome::all(record).into_iter().peekable();
     for (index, steps) in steps {
         while let Some((_, operation)) = answers.next_if(|(at, _)| *at < index) {
             replay.verify(operation);
+        }
+        while let Some(answer) = early.next_if(|answer| answer.lowest < index) {
+            replay.verify_early(&answer);
         }
         while let Some(outcome) = unplaced.next_if(|outcome| outcome.least < index) {
             replay.verify_unplaced(outcome);
@@ -81,6 +87,7 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
         replay.try_again();
     }
     answers.for_each(|(_, operation)| replay.verify(operation));
+    early.for_each(|answer| replay.verify_early(&answer));
     unplaced.for_each(|outcome| replay.verify_unplaced(outcome));
     replay.give_up(u64::MAX);
     std::mem::take(&mut replay.waiting).iter().for_each(|outcome| replay.object(outcome));
@@ -102,6 +109,7 @@ struct Replay<'a> {
     /// Verdicts on edges. Their numbers are above those of the nodes.
     of_edges: Verdicts,
     nodes: usize,
+    real_time: Verdict,
     once: Verdict,
     watch: Verdict,
     removals: Removals,
@@ -109,9 +117,9 @@ struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     fn verdicts(self) -> Vec<Verdict> {
-        let Self { verdicts, of_edges, once, watch, removals, .. } = self;
+        let Self { verdicts, of_edges, real_time, once, watch, removals, .. } = self;
         let of_answers = [verdicts.answers, verdicts.versions, of_edges.answers, of_edges.versions];
-        of_answers.into_iter().chain([once, watch, removals.verdict]).collect()
+        of_answers.into_iter().chain([real_time, once, watch, removals.verdict]).collect()
     }
 
     fn step(&mut self, index: u64, step: &Replayed) {
@@ -204,6 +212,19 @@ impl<'a> Replay<'a> {
         let Self { state, schemas, clocks, verdicts, of_edges, nodes, .. } = self;
         let verdicts = if operation.node > *nodes { of_edges } else { verdicts };
         Truth { state, schemas, clocks }.verify(verdicts, operation);
+    }
+
+    /// Checks that an answer is also right for the present state, from which a later read was answered.
+    fn verify_early(&mut self, EarlyAnswer { check, lowest, by }: &EarlyAnswer) {
+        if self.is_doubtful(check) {
+            return;
+        }
+        let mut here = Verdicts::new(Property::RealTime);
+        self.truth().verify(&mut here, check);
+        self.real_time.undecided += here.answers.undecided;
+        self.real_time.expect(here.answers.violations == 0, &[check.index, *by], || {
+            format!("a later read was answered at {lowest}, which lacks what {} had shown", who(check))
+        });
     }
 
     fn verify_unplaced(&mut self, outcome: UnindexedOutcome<'a>) {

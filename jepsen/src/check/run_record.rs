@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::Thresholds;
+use super::{LocalReads, Thresholds};
 use crate::history::{
     ChainSample, Event, FaultRecord, FileError, Incident, LogEntry, Operation, PairingError, ResourceUsage, Row,
     SharedEntries, Trail, WatchSession,
@@ -43,6 +43,9 @@ pub struct Settings {
     /// How many packets between regions were delayed.
     #[serde(default)]
     pub late_packets: u64,
+    /// Which regions had local reads, and what came of them.
+    #[serde(default)]
+    pub local_reads: LocalReads,
     /// What the binary says of itself, and from which commit it is.
     pub versions: Vec<(String, String)>,
     /// Whether some nodes ran an earlier program.

@@ -14,13 +14,13 @@ type Object<'a> = (&'a str, &'a str);
 
 pub(super) fn check(record: &Record, elsewhere: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Stores);
-    let timeline = Timeline::of(record.everywhere());
+    let timeline = Timeline::of_all(record);
     for store in [record, elsewhere] {
         let written = written(store);
         for operation in store.operations.iter().filter(|operation| operation.workload == Workload::Store) {
             let here = &[operation.index];
             if operation.request.mode() == Some(Mode::Full) || operation.request.write().is_some() {
-                let least = timeline.before(operation.start);
+                let least = timeline.owed_by(operation, operation.start);
                 at_least(
                     &mut verdict,
                     operation,

@@ -2,20 +2,55 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Record;
+use super::local_reads::{is_stable, may_be_local};
+use super::{Record, Settings};
 use crate::history::{Operation, Outcome, Request};
 
 /// The highest index answered before a moment.
-pub(super) struct Timeline {
+pub(super) struct Timeline<'a> {
+    settings: &'a Settings,
+    /// All answers: whatever state a node answered from was committed by then.
+    committed: HighestIndex,
+    /// The answers whose index every holder of a read lease had applied. Empty without local reads.
+    stable: HighestIndex,
+}
+
+impl<'a> Timeline<'a> {
+    /// The timeline of one store, without the edges.
+    pub(super) fn of(record: &'a Record) -> Self {
+        Self::of_operations(&record.settings, &record.operations.iter().collect::<Vec<_>>())
+    }
+
+    /// The timeline of all stores and edges.
+    pub(super) fn of_all(record: &'a Record) -> Self {
+        Self::of_operations(&record.settings, &record.everywhere().collect::<Vec<_>>())
+    }
+
+    fn of_operations(settings: &'a Settings, operations: &[&Operation]) -> Self {
+        let stable = operations.iter().copied().filter(|operation| is_stable(settings, operation));
+        Self { settings, committed: HighestIndex::of(operations.iter().copied()), stable: HighestIndex::of(stable) }
+    }
+
+    /// The highest index answered before `time`, and by which operation; 0 if none.
+    pub(super) fn before(&self, time: u64) -> (u64, u64) {
+        self.committed.before(time)
+    }
+
+    /// The same among the answers that `read` must not go back behind: all, unless it may have been a local read.
+    pub(super) fn owed_by(&self, read: &Operation, time: u64) -> (u64, u64) {
+        if may_be_local(self.settings, read) { self.stable.before(time) } else { self.before(time) }
+    }
+}
+
+struct HighestIndex {
     /// Ends of operations in order, each with the highest index so far and the operation that named it.
     steps: Vec<(u64, u64, u64)>,
 }
 
-impl Timeline {
-    /// The timeline of all answers: whatever state a node answered from was committed by then.
-    pub(super) fn of<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Self {
+impl HighestIndex {
+    fn of<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
         let answered = |o: &Operation| o.answered_at().map(|index| (o.end, index, o.index));
-        let mut steps: Vec<(u64, u64, u64)> = operations.into_iter().filter_map(answered).collect();
+        let mut steps: Vec<(u64, u64, u64)> = operations.filter_map(answered).collect();
         steps.sort_unstable();
         let mut highest = (0, 0);
         for (_, index, operation) in &mut steps {
@@ -25,8 +60,7 @@ impl Timeline {
         Self { steps }
     }
 
-    /// The highest index answered before `time`, and by which operation; 0 if none.
-    pub(super) fn before(&self, time: u64) -> (u64, u64) {
+    fn before(&self, time: u64) -> (u64, u64) {
         let count = self.steps.partition_point(|(end, _, _)| *end < time);
         count.checked_sub(1).map_or((0, 0), |last| (self.steps[last].1, self.steps[last].2))
     }

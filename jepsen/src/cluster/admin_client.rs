@@ -5,6 +5,7 @@ use std::time::Duration;
 use tonic::{Code, Request, Status};
 
 use super::client::{Client, ClientError};
+use super::regions::name_of;
 use super::wire::authzed::api::v1 as api;
 use super::wire::quorate::v1 as own;
 use super::wire::quorate::v1::cluster_service_client::ClusterServiceClient;
@@ -14,8 +15,8 @@ use super::wire::quorate::v1::schema_version_service_client::SchemaVersionServic
 use super::wire::quorate::v1::status_response::State;
 use super::wire::quorate::v1::{
     DemoteRequest, FinishRolloutRequest, GetFloorsRequest, KeepSchemaRequest, PromoteRequest, ReleaseSchemaRequest,
-    RemoveRequest, RetireSchemaRequest, SetFloorsRequest, StartRolloutRequest, StatusRequest, StepRolloutRequest,
-    StopRolloutRequest, TransferLeaderRequest,
+    RemoveRequest, RetireSchemaRequest, SetFloorsRequest, SetLocalReadsRequest, StartRolloutRequest, StatusRequest,
+    StepRolloutRequest, StopRolloutRequest, TransferLeaderRequest,
 };
 use crate::history::{Answer, Floor, Floors, FloorsInForce, RolloutBy, VersionChange};
 use crate::oracle::Rules;
@@ -55,6 +56,13 @@ impl Client {
     pub async fn promote(&self, node_id: u64) -> Result<bool, Status> {
         let mut admin = ClusterServiceClient::new(self.channel.clone());
         Ok(within(admin.promote(patient(PromoteRequest { node_id }))).await?.into_inner().changed)
+    }
+
+    /// Gives local reads to these regions, and to no others. Returns whether that changed anything.
+    pub async fn set_local_reads(&self, regions: &[usize]) -> Result<bool, Status> {
+        let mut admin = ClusterServiceClient::new(self.channel.clone());
+        let regions = regions.iter().copied().map(name_of).collect();
+        Ok(within(admin.set_local_reads(patient(SetLocalReadsRequest { regions }))).await?.into_inner().changed)
     }
 }
 
@@ -145,6 +153,19 @@ pub struct NodeStatus {
     pub version: String,
     /// The lineage of its cluster.
     pub lineage: u64,
+    /// `None` while no region has local reads.
+    pub local_reads: Option<LeaseStatus>,
+}
+
+/// What a node reports of its read lease.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LeaseStatus {
+    /// Whether it has one that it can use.
+    pub is_held: bool,
+    /// Whether it should have one, and has none.
+    pub is_missing: bool,
+    /// How many reads its process has answered under one.
+    pub reads: u64,
 }
 
 impl Client {
@@ -167,6 +188,11 @@ impl Client {
             addresses: status.members.into_iter().map(|member| member.client_address).collect(),
             version: status.version,
             lineage: u64::from_str_radix(&status.lineage, 16).unwrap_or_default(),
+            local_reads: status.local_reads.map(|reported| LeaseStatus {
+                is_held: reported.lease_ms.is_some(),
+                is_missing: reported.lease_missing_ms.is_some(),
+                reads: reported.reads_by_lease,
+            }),
         })
     }
 }

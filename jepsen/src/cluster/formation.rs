@@ -339,6 +339,31 @@ impl Cluster {
         statuses.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term).map(|(n, _)| *n)
     }
 
+    /// The regions of the plan that have local reads.
+    #[must_use]
+    pub fn local_read_regions(&self) -> &[usize] {
+        &self.plan.regions.local_reads
+    }
+
+    /// Gives these regions their local reads, if there are any, and waits until a node holds a lease.
+    pub async fn begin_local_reads(&self) -> Result<(), ClusterError> {
+        let regions = self.local_read_regions();
+        if regions.is_empty() {
+            return Ok(());
+        }
+        eventually("regions get local reads", async || self.client(1).set_local_reads(regions).await).await?;
+        eventually("a node holds a read lease", async || {
+            if self.holders().await.is_empty() { Err(tonic::Status::unavailable("none does")) } else { Ok(()) }
+        })
+        .await
+    }
+
+    /// The nodes that say that they hold a read lease.
+    pub async fn holders(&self) -> Vec<usize> {
+        let holds = |status: &NodeStatus| status.local_reads.is_some_and(|lease| lease.is_held);
+        self.statuses().await.into_iter().filter(|(_, status)| holds(status)).map(|(node, _)| node).collect()
+    }
+
     /// Waits until all nodes have applied the same index. Nobody may write meanwhile.
     pub async fn settled(&self) -> Result<Vec<(usize, NodeStatus)>, ClusterError> {
         eventually("every node has applied the same", async || {

@@ -32,7 +32,7 @@ mod trail_files;
 mod wire;
 mod zookie;
 
-pub use admin_client::NodeStatus;
+pub use admin_client::{LeaseStatus, NodeStatus};
 pub use capabilities::Capabilities;
 pub use cleanup::sweep;
 pub use client::{Client, WatchMessage, WatchStream, failure_of};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::client::KEY;
 use super::disk::Disk;
-use super::regions::Regions;
+use super::regions::{Regions, name_of};
 
 /// Where the rows of connectors come from.
 #[derive(Debug, Clone)]
@@ -81,8 +81,11 @@ impl Plan {
                 .unwrap_or_default(),
             // Every other node has the graph in memory, so that nodes with and without it must agree.
             cache = if number % 2 == 1 { "[cache]\ngraph = \"25%\"\n" } else { "" },
-            place =
-                self.regions.of(number).map(|region| format!("[node]\nregion = \"r{region}\"\n")).unwrap_or_default(),
+            place = self
+                .regions
+                .of(number)
+                .map(|region| format!("[node]\nregion = {:?}\n", name_of(region)))
+                .unwrap_or_default(),
         )
     }
 }

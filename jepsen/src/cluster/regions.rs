@@ -10,6 +10,8 @@ pub struct Regions {
     pub at_ms: Vec<u64>,
     /// KiB per second from one region to a node in another; `None` for no limit.
     pub link_kib: Option<u64>,
+    /// The regions with local reads, counted from 1. Faults may take that from them, and never give it to others.
+    pub local_reads: Vec<usize>,
 }
 
 /// The link from one node to another.
@@ -52,13 +54,18 @@ impl Regions {
     }
 }
 
+/// The name by which nodes know a region.
+pub(super) fn name_of(region: usize) -> String {
+    format!("r{region}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_way_takes_as_long_as_its_ends_are_apart() {
-        let regions = Regions { at_ms: vec![0, 50, 150], link_kib: Some(2) };
+        let regions = Regions { at_ms: vec![0, 50, 150], link_kib: Some(2), local_reads: Vec::new() };
         let takes = |from, to| regions.way(from, to).takes.as_millis();
         assert_eq!([takes(1, 2), takes(2, 1), takes(2, 3), takes(3, 4), takes(5, 2)], [50, 50, 100, 150, 0]);
         assert_eq!((regions.way(1, 3).bytes_a_second, regions.way(1, 4).bytes_a_second), (Some(2048), None));

@@ -91,11 +91,17 @@ pub enum FaultKind {
     Replace,
     /// A backup is made, and restored beside the cluster.
     Backup,
+    /// A holder of a read lease is cut off for longer than that lasts, alone or with the leader, and still serves clients.
+    HolderCut,
+    /// A holder of a read lease is suspended for longer than that lasts.
+    HolderPause,
+    /// Some regions, or all, lose their local reads, and get them back.
+    LocalReads,
 }
 
 impl FaultKind {
     /// All of them, in the order of reports.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 44] = [
         Self::Kill,
         Self::Pause,
         Self::Restart,
@@ -137,6 +143,9 @@ impl FaultKind {
         Self::OldImage,
         Self::Replace,
         Self::Backup,
+        Self::HolderCut,
+        Self::HolderPause,
+        Self::LocalReads,
     ];
 
     /// Its name in reports.
@@ -184,6 +193,9 @@ impl FaultKind {
             Self::OldImage => "old-image",
             Self::Replace => "replace",
             Self::Backup => "backup",
+            Self::HolderCut => "holder-cut",
+            Self::HolderPause => "holder-pause",
+            Self::LocalReads => "local-reads",
         }
     }
 
@@ -216,6 +228,12 @@ impl FaultKind {
         matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage)
     }
 
+    /// Whether only a run with local reads can have it.
+    #[must_use]
+    pub fn needs_local_reads(self) -> bool {
+        matches!(self, Self::HolderCut | Self::HolderPause | Self::LocalReads)
+    }
+
     /// Whether it hits a connector.
     #[must_use]
     pub fn is_of_connectors(self) -> bool {
@@ -236,6 +254,7 @@ impl FaultKind {
                 | Self::Swizzle
                 | Self::Flapping
                 | Self::Deaf
+                | Self::HolderCut
         )
     }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::edges_and_connectors::ProcessFault;
 use super::schedule::Step;
-use super::{disks, edges_and_connectors, members, network, processes, volumes};
+use super::{disks, edges_and_connectors, local_reads, members, network, processes, volumes};
 use crate::history::FaultKind;
 use crate::workload::RunContext;
 
@@ -78,6 +78,9 @@ pub(super) async fn inflict(stage: &RunContext, step: Step, leader: Option<usize
         FaultKind::OldImage => volumes::old_image(stage, follower).await,
         FaultKind::Backup => volumes::backup(stage, victim, luck).await,
         FaultKind::Deaf => network::deaf(stage, led, follower).await,
+        FaultKind::HolderCut => local_reads::cut_holder(stage, step.on_leader, luck).await,
+        FaultKind::HolderPause => local_reads::pause_holder(stage, luck).await,
+        FaultKind::LocalReads => local_reads::switch(stage, some_node, step.lasts, luck).await,
         FaultKind::LeaderAlone => {
             let cuts = network::both_ways(&[led], &rest(&[led]));
             network::partition(stage, &cuts, step.lasts, vec![led]).await

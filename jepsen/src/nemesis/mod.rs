@@ -4,6 +4,7 @@
 mod disks;
 mod edges_and_connectors;
 mod injection;
+mod local_reads;
 mod members;
 mod network;
 mod processes;

@@ -45,6 +45,7 @@ const NETWORK: Round = &[
     (FaultKind::Flapping, 1),
     (FaultKind::Loss, 1),
     (FaultKind::Deaf, 1),
+    (FaultKind::HolderCut, 2),
 ];
 
 /// Faults of processes and disks. Pauses and kills are the most frequent.
@@ -58,11 +59,17 @@ const NODES: Round = &[
     (FaultKind::BitFlip, 1),
     (FaultKind::Install, 1),
     (FaultKind::Rolling, 1),
+    (FaultKind::HolderPause, 1),
 ];
 
 /// Changes during the other faults that stop no node.
-const MEANWHILE: Round =
-    &[(FaultKind::Clock, 2), (FaultKind::Transfer, 2), (FaultKind::Membership, 1), (FaultKind::Snapshot, 1)];
+const MEANWHILE: Round = &[
+    (FaultKind::Clock, 2),
+    (FaultKind::Transfer, 2),
+    (FaultKind::Membership, 1),
+    (FaultKind::Snapshot, 1),
+    (FaultKind::LocalReads, 2),
+];
 
 /// Faults of edges and connectors.
 const BESIDE: Round = &[
@@ -135,7 +142,9 @@ fn need(kind: FaultKind) -> Need {
         | FaultKind::NodeCopy
         | FaultKind::OldImage
         | FaultKind::Replace
-        | FaultKind::Backup => Need::Nothing,
+        | FaultKind::Backup
+        | FaultKind::HolderPause
+        | FaultKind::LocalReads => Need::Nothing,
         FaultKind::LeaderAlone
         | FaultKind::Split
         | FaultKind::OneWay
@@ -151,6 +160,7 @@ fn need(kind: FaultKind) -> Need {
         | FaultKind::EdgeCut
         | FaultKind::ConnectorCut
         | FaultKind::Deaf
+        | FaultKind::HolderCut
         | FaultKind::RelayMove
         | FaultKind::EdgeCopy => Need::Namespaces,
         FaultKind::Delay => Need::Queues,
@@ -254,10 +264,11 @@ pub fn spaced(mut tracks: Vec<Vec<Step>>, apart: Duration) -> Vec<Vec<Step>> {
     tracks
 }
 
-/// Whether such a fault may have no effect in a good run: no node may read the damage, no connector may be at work, or
-/// the cluster may have no leader by which an edge could go on.
+/// Whether such a fault may have no effect in a good run: no node may read the damage, no connector may be at work, no
+/// node may hold a lease, or the cluster may have no leader by which an edge could go on.
 fn may_miss(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::BitFlip | FaultKind::FollowedPause) || kind.is_of_connectors()
+    matches!(kind, FaultKind::BitFlip | FaultKind::FollowedPause | FaultKind::HolderCut | FaultKind::HolderPause)
+        || kind.is_of_connectors()
 }
 
 /// Divides a round into smaller ones of the same proportions. Returns one, and how many a track has time for.

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::MutantTable;
 use super::plots::Plot;
 use super::statistics::{Summary, summary};
-use crate::check::{Record, RunResult, Validity};
+use crate::check::{Record, RunResult, Settings, Validity};
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:70rem;margin:2rem auto;padding:0 1rem;color:#222}\
 table{border-collapse:collapse;margin:.5rem 0 1.5rem}td,th{border:1px solid #ccc;padding:.25rem .6rem;text-align:left;\
@@ -35,7 +35,7 @@ pub(super) fn page(record: &Record, run_result: &RunResult, plots: &[Plot], muta
         ("command".to_owned(), settings.command.clone()),
         ("seed".to_owned(), settings.seed.to_string()),
         ("topology".to_owned(), format!("{} voters, {} learners", settings.voters, settings.learners)),
-        ("regions, one way from the first".to_owned(), regions(&settings.regions)),
+        ("regions, one way from the first".to_owned(), regions(settings)),
         ("seconds under load".to_owned(), settings.seconds.to_string()),
         ("built-in bug".to_owned(), settings.mutant.clone().unwrap_or_else(|| "none".to_owned())),
     ];
@@ -63,8 +63,10 @@ pub(super) fn page(record: &Record, run_result: &RunResult, plots: &[Plot], muta
     out
 }
 
-fn regions(at_ms: &[u64]) -> String {
-    let places: Vec<String> = at_ms.iter().map(|ms| format!("{ms} ms")).collect();
+fn regions(settings: &Settings) -> String {
+    let local = |region: usize| if settings.local_reads.regions.contains(&region) { " with local reads" } else { "" };
+    let places: Vec<String> =
+        (1..).zip(&settings.regions).map(|(region, ms)| format!("{ms} ms{}", local(region))).collect();
     if places.is_empty() { "none".to_owned() } else { places.join(", ") }
 }
 

@@ -11,7 +11,7 @@ use crate::oracle::{Rules, is_allowed, resources, users};
 impl Simulation {
     pub(super) fn lookup(&mut self, slot: Slot) {
         let mode = self.any_mode(slot);
-        let (index, state, active_schemas) = self.state(slot, mode, &[]);
+        let (index, state, active_schemas) = self.state(slot, mode);
         let beside = ReadMetadata::default();
         let names = |text: &str| text.to_owned();
         let rules = |object| Rules::version(active_schemas.of_list(object));

@@ -94,7 +94,7 @@ impl Simulation {
     /// Asks by the version. This is refused if it is not released in the requested state, or else in the latest one.
     fn ask_by(&mut self, slot: Slot, kept: &Kept) {
         let mode = self.any_mode(slot);
-        let (index, state, _) = self.state(slot, mode, &[]);
+        let (index, state, _) = self.state(slot, mode);
         let (last, _, latest, _) = self.latest().clone();
         let found = if kept.is_released(index) {
             Some((index, state))

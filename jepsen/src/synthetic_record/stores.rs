@@ -32,6 +32,7 @@ impl Simulation {
             chains: BTreeMap::new(),
             floors: vec![FloorsInForce { since: 0, floors: BTreeMap::new() }],
             names: 1_000_000,
+            shown: None,
         };
         tenant.schema(slot(0), 0, false);
         for turn in 0..TURNS {

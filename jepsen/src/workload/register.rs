@@ -1,12 +1,14 @@
 //! Registers: each holds one value, which clients read, and compare and set. Clients go on to a new register before the
 //! history of the old one is too long for a search.
+//!
+//! With local reads, they also check the value that they have read: only a check may answer before its state is stable.
 
 use rand::RngExt as _;
 
 use super::ClientProcess;
 use crate::history::{Answer, Mode, Outcome, Relationship, Request, Update, Write};
 
-/// Operations of one client on one register. Two clients share it: well below what the search takes.
+/// Operations of one client on one register. Two clients share it: below what the search takes.
 const OPERATIONS: u64 = 40;
 
 pub(super) async fn run(mut hand: ClientProcess) {
@@ -24,6 +26,10 @@ pub(super) async fn run(mut hand: ClientProcess) {
         let new = value(&hand.name());
         // The checkers notice a register without a value.
         let Some(old) = relationships.into_iter().next() else { continue };
+        if !hand.stage.cluster.local_read_regions().is_empty() {
+            let other = hand.other_node(node);
+            hand.check(other, Mode::Full, std::slice::from_ref(&old)).await;
+        }
         // Now and then a comparison that should fail.
         let expected = if hand.random.random_bool(0.1) { value("nothing") } else { old };
         let updates = vec![Update::Delete(expected.clone()), Update::Touch(new)];

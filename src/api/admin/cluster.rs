@@ -1,5 +1,6 @@
 //! `quorate.v1.ClusterService`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,12 +9,12 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
-use quorate_core::model::{Error, ErrorCode, PlaceName};
+use quorate_core::model::{Error, ErrorCode, PlaceName, Revision, limits};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_runtime::telemetry::{Latency, Sample};
 use quorate_service::{
-    ClockAnswer, ClusterAdmin, ClusterStatus, FeatureLevel, JoinAs, JoinProgress, JoinStage, MemberChange,
-    MemberChangeResult, MemberReport, MemberStatus, NodeState,
+    ClockAnswer, ClusterAdmin, ClusterStatus, FeatureLevel, JoinAs, JoinProgress, JoinStage, LocalReadStatus,
+    MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodeState,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::cluster_service_server::ClusterService;
@@ -171,6 +172,17 @@ impl ClusterService for Cluster {
         Ok(Response::new(wire::SetHomeRegionResponse { changed }))
     }
 
+    async fn set_local_reads(
+        &self,
+        request: Request<wire::SetLocalReadsRequest>,
+    ) -> Result<Response<wire::SetLocalReadsResponse>, Status> {
+        let deadline = deadline(request.metadata(), CHANGE);
+        let regions = to_regions(&request.get_ref().regions).map_err(to_status)?;
+        note_what(|| AdminRequest::LocalReads { local_reads: regions.iter().map(ToString::to_string).collect() });
+        let changed = self.admin.set_local_reads(regions, deadline).await.map_err(to_status)?;
+        Ok(Response::new(wire::SetLocalReadsResponse { changed }))
+    }
+
     async fn confirm_time(
         &self,
         _: Request<wire::ConfirmTimeRequest>,
@@ -223,6 +235,14 @@ pub(super) fn lineage_text(lineage: u64) -> String {
 
 fn place_text(place: Option<PlaceName>) -> String {
     place.map(String::from).unwrap_or_default()
+}
+
+fn to_regions(names: &[String]) -> Result<BTreeSet<PlaceName>, Error> {
+    if names.len() > limits::LOCAL_READ_REGIONS {
+        let message = format!("name at most {} regions", limits::LOCAL_READ_REGIONS);
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    names.iter().map(|name| PlaceName::new(name.as_str()).map_err(Error::from)).collect()
 }
 
 fn from_progress(progress: JoinProgress) -> wire::JoinProgress {
@@ -309,6 +329,19 @@ fn from_sample(sample: Sample) -> wire::Sample {
     }
 }
 
+fn from_local_reads(status: LocalReadStatus) -> wire::LocalReads {
+    let holder = |(node_id, applied): (u64, Revision)| wire::LeaseHolder { node_id, applied_index: applied.index() };
+    wire::LocalReads {
+        regions: status.regions.into_iter().map(String::from).collect(),
+        lease_ms: status.lease.map(millis),
+        lease_missing_ms: status.lease_missing.map(millis),
+        stable_index: status.stable.index(),
+        reads_by_lease: status.reads_by_lease,
+        reads_by_read_index: status.reads_by_read_index,
+        awaited: status.awaited.into_iter().map(holder).collect(),
+    }
+}
+
 fn from_status(status: ClusterStatus) -> wire::StatusResponse {
     wire::StatusResponse {
         state: from_state(status.state).into(),
@@ -334,6 +367,7 @@ fn from_status(status: ClusterStatus) -> wire::StatusResponse {
         feature_level: status.feature_level.map(FeatureLevel::number).unwrap_or_default(),
         highest_feature_level: status.highest_level.number(),
         home_region: place_text(status.home_region),
+        local_reads: status.local_reads.map(from_local_reads),
         confirmed_ms: status.confirmed.map(millis),
         warning_codes: status.warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
         warnings: status.warnings.into_iter().map(|warning| warning.text).collect(),
@@ -343,7 +377,7 @@ fn from_status(status: ClusterStatus) -> wire::StatusResponse {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{Locality, Revision};
+    use quorate_core::model::Locality;
     use quorate_runtime::telemetry::{DiskSpace, WarningKind};
     use quorate_service::{Footprint, Work};
 
@@ -382,6 +416,15 @@ mod tests {
             feature_level: Some(FeatureLevel::new(2)),
             highest_level: FeatureLevel::new(3),
             home_region: PlaceName::new("south").ok(),
+            local_reads: Some(LocalReadStatus {
+                regions: PlaceName::new("west").into_iter().collect(),
+                lease: Some(Duration::from_millis(27)),
+                lease_missing: Some(Duration::from_millis(33)),
+                stable: Revision::new(28),
+                reads_by_lease: 29,
+                reads_by_read_index: 30,
+                awaited: [(31, Revision::new(32))].into(),
+            }),
             confirmed: Some(Duration::from_millis(19)),
             warnings: vec![WarningKind::ClockWrong.says("look")],
             last_hour: vec![Sample {
@@ -404,6 +447,16 @@ mod tests {
             disk_total_bytes: 26,
         };
         assert_eq!(found.last_hour, [sample]);
+        let local_reads = wire::LocalReads {
+            regions: vec!["west".to_owned()],
+            lease_ms: Some(27),
+            lease_missing_ms: Some(33),
+            stable_index: 28,
+            reads_by_lease: 29,
+            reads_by_read_index: 30,
+            awaited: vec![wire::LeaseHolder { node_id: 31, applied_index: 32 }],
+        };
+        assert_eq!(found.local_reads, Some(local_reads));
         assert_eq!(found.warning_codes, ["CLOCK_WRONG"]);
         assert_eq!(found.state(), wire::status_response::State::Leader);
         assert_eq!((found.node_id, found.term, found.leader_id), (2, 3, 4));
@@ -418,6 +471,15 @@ mod tests {
         assert_eq!(found.version, env!("CARGO_PKG_VERSION"));
         assert_eq!((found.state_age_ms, found.checks_answered), (Some(13), Some(15)));
         assert_eq!((found.writes_committed, found.leader_changes), (Some(16), Some(17)));
+    }
+
+    #[test]
+    fn regions_are_valid_names_and_each_counts_once() {
+        let regions = |names: &[&str]| to_regions(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
+        assert_eq!(regions(&["west", "east", "west"]).map(|regions| regions.len()).ok(), Some(2));
+        for bad in [&[""][..], &["west", "far east"], &["west"; limits::LOCAL_READ_REGIONS + 1]] {
+            assert!(regions(bad).is_err(), "{bad:?}");
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ mod frames;
 
 /// A connection that accepts such requests.
 #[derive(Debug)]
-pub(super) struct AuthorityRewriter<T> {
+pub(crate) struct AuthorityRewriter<T> {
     connection: T,
     received: Frames,
 }
@@ -29,6 +29,11 @@ pub(super) struct AuthorityRewriter<T> {
 impl<T> AuthorityRewriter<T> {
     pub(super) fn new(connection: T) -> Self {
         Self { connection, received: Frames::default() }
+    }
+
+    /// The number of requests that have begun to arrive since the last call.
+    pub(super) fn take_requests(&mut self) -> usize {
+        std::mem::take(&mut self.received.requests)
     }
 }
 

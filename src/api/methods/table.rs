@@ -215,6 +215,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("Unfence", Admin, Cluster, AllTypes, &[]),
         ("Upgrade", Admin, Cluster, AllTypes, &[]),
         ("SetHomeRegion", Admin, Cluster, AllTypes, &[]),
+        ("SetLocalReads", Admin, Cluster, AllTypes, &[]),
         ("ConfirmTime", Admin, Cluster, AllTypes, &[]),
         ("RepairTime", Admin, Cluster, AllTypes, &[]),
         ("Snapshot", Admin, Cluster, AllTypes, &[]),

@@ -343,7 +343,8 @@ impl Flat {
         format!("u{}", (first + viewer * self.stride() + off) % users)
     }
 
-    fn name(document: u64) -> String {
+    /// The id of a document.
+    pub(super) fn name(document: u64) -> String {
         format!("f{document}")
     }
 

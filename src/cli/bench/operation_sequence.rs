@@ -1,5 +1,6 @@
 //! What one client does next: an operation from those prepared, or a write that nobody made before.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use prost::bytes::Bytes;
@@ -7,7 +8,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::connection::OperationResult;
-use super::dataset::{Question, edge};
+use super::dataset::{Flat, Question, edge};
 use super::messages::PutRequest;
 use super::operation::{Call, Expected, Operation};
 use crate::wire::authzed::v1::consistency::Requirement;
@@ -108,6 +109,8 @@ pub(super) struct NewRelationships {
     by: WriteMethod,
     name: String,
     items: u64,
+    /// The number of documents of the flat part, if those get new viewers. Otherwise new documents get one viewer.
+    flat_documents: Option<u64>,
     written: u64,
     pending: bool,
     last_written: Option<Question>,
@@ -115,18 +118,23 @@ pub(super) struct NewRelationships {
 
 impl NewRelationships {
     /// `name` must be of this client, and of this run, alone.
-    pub(super) fn new(by: WriteMethod, name: String, items: u64) -> Self {
-        Self { by, name, items, written: 0, pending: false, last_written: None }
+    pub(super) fn new(by: WriteMethod, name: String, items: u64, flat_documents: Option<u64>) -> Self {
+        Self { by, name, items, flat_documents, written: 0, pending: false, last_written: None }
     }
 
-    fn document(&self, number: u64) -> String {
-        format!("w{}-{number}", self.name)
+    /// The document and the user of a relationship.
+    fn pair(&self, number: u64) -> (String, String) {
+        let new = format!("w{}-{number}", self.name);
+        match self.flat_documents {
+            Some(count) => (Flat::name(BuildHasherDefault::<DefaultHasher>::new().hash_one(&new) % count), new),
+            None => (new, READER.to_owned()),
+        }
     }
 
     fn next(&mut self) -> Operation {
         self.pending = true;
-        let relationship = |at: u64| viewer(self.document(self.written + at));
-        let relationships = (0..self.items).map(relationship);
+        let pairs = (0..self.items).map(|at| self.pair(self.written + at));
+        let relationships = pairs.map(|(document, user)| viewer(document, user));
         match self.by {
             WriteMethod::Import => {
                 let request = ImportBulkRelationshipsRequest { relationships: relationships.collect() };
@@ -138,8 +146,8 @@ impl NewRelationships {
                 Operation::new(Call::Write, &request, Expected::Done, self.items)
             }
             WriteMethod::EtcdPut => {
-                let key = etcd_key(&self.document(self.written), READER);
-                let request = PutRequest { key, value: Bytes::from_static(ETCD_VALUE) };
+                let (document, user) = self.pair(self.written);
+                let request = PutRequest { key: etcd_key(&document, &user), value: Bytes::from_static(ETCD_VALUE) };
                 Operation::new(Call::EtcdPut, &request, Expected::Done, 1)
             }
         }
@@ -150,7 +158,8 @@ impl NewRelationships {
             return;
         }
         if matches!(answer, Some(OperationResult::Right(_))) {
-            self.last_written = Some(Question::new(self.document(self.written), "view", READER, true));
+            let (document, user) = self.pair(self.written);
+            self.last_written = Some(Question::new(document, "view", user, true));
         }
         // One that failed may be there or not: its names are not used again.
         self.written += self.items;
@@ -165,8 +174,8 @@ pub(super) fn etcd_key(document: &str, user: &str) -> Bytes {
     format!("doc:{document}#viewer@user:{user}").into()
 }
 
-fn viewer(document: String) -> Relationship {
-    edge("doc", document, "viewer", "user", READER.to_owned(), "")
+fn viewer(document: String, user: String) -> Relationship {
+    edge("doc", document, "viewer", "user", user, "")
 }
 
 fn update(relationship: Relationship, change: Change) -> RelationshipUpdate {
@@ -204,8 +213,10 @@ impl ReadYourWrites {
         }
         self.pending = Some((at, !allowed));
         let change = if allowed { Change::Delete } else { Change::Touch };
-        let request =
-            WriteRelationshipsRequest { updates: vec![update(viewer(document), change)], ..Default::default() };
+        let request = WriteRelationshipsRequest {
+            updates: vec![update(viewer(document, READER.to_owned()), change)],
+            ..Default::default()
+        };
         Operation::new(Call::Write, &request, Expected::Done, 1)
     }
 
@@ -226,6 +237,8 @@ impl ReadYourWrites {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use prost::Message;
     use quorate::wire::authzed::v1::CheckPermissionRequest;
     use rand::SeedableRng;
@@ -247,7 +260,7 @@ mod tests {
 
     #[test]
     fn no_name_is_written_twice_and_only_what_was_acknowledged_is_claimed() {
-        let mut writes = NewRelationships::new(WriteMethod::Write, "r-0".to_owned(), 2);
+        let mut writes = NewRelationships::new(WriteMethod::Write, "r-0".to_owned(), 2, None);
         let names = |operation: &Operation| -> Vec<String> {
             let request = WriteRelationshipsRequest::decode(operation.body.clone()).unwrap();
             request.updates.into_iter().map(|u| u.relationship.unwrap().resource.unwrap().object_id).collect()
@@ -258,6 +271,13 @@ mod tests {
         assert_eq!(names(&writes.next()), ["wr-0-2", "wr-0-3"]);
         writes.learn(Some(&OperationResult::Right(None)));
         assert_eq!(writes.last_written.as_ref().unwrap().document, "wr-0-2");
+    }
+
+    #[test]
+    fn new_viewers_are_spread_over_the_checked_documents() {
+        let writes = NewRelationships::new(WriteMethod::Write, "r-0".to_owned(), 1, Some(3));
+        let (documents, users): (BTreeSet<_>, BTreeSet<_>) = (0..100).map(|number| writes.pair(number)).unzip();
+        assert_eq!((documents, users.len()), ((0..3).map(Flat::name).collect(), 100));
     }
 
     #[test]

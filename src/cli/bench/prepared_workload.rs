@@ -40,20 +40,21 @@ impl PreparedWorkload {
         let clients = load.clients();
         let items = args.what.items(args.workload);
         let share = args.what.write_share();
+        let checked = args.what.checked_documents.then(|| Dataset::new(args.tuples, args.seed).flat.documents());
         let script = |client: usize| {
             let name = format!("{run}-{client}");
             let random = || StdRng::seed_from_u64(args.seed.wrapping_add(client as u64));
             let turn = || OperationCycle::new(self.operations.clone(), client, clients);
             match args.workload {
                 Workload::Write | Workload::Import => {
-                    OperationSequence::Writes(NewRelationships::new(self.by, name, items))
+                    OperationSequence::Writes(NewRelationships::new(self.by, name, items, checked))
                 }
                 Workload::ReadYourWrites => {
                     OperationSequence::Own(Box::new(ReadYourWrites::new(name, share, self.zookie.clone(), random())))
                 }
                 Workload::Mix => OperationSequence::Mixed {
                     turn: turn(),
-                    writes: NewRelationships::new(self.by, name, 1),
+                    writes: NewRelationships::new(self.by, name, 1, checked),
                     share,
                     random: Box::new(random()),
                 },

@@ -83,6 +83,9 @@ pub(super) struct WorkloadArgs {
     /// Choose documents by a Zipf distribution (0.99) instead of evenly; for flat and negative
     #[arg(long)]
     pub(super) zipf: bool,
+    /// Add viewers to the documents that flat checks, instead of to new ones; for write and mix
+    #[arg(long)]
+    pub(super) checked_documents: bool,
 }
 
 impl WorkloadArgs {

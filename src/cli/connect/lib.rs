@@ -81,7 +81,8 @@ impl Run for ConnectArgs {
 
 // The calls of a connector, on the connection that all commands share.
 
-/// Short, so that a source does not wait for a node that hangs: another one may answer.
+/// Short, so that a source does not wait for a node that hangs: another one may answer. But not shorter than the
+/// 4.2 s for which a holder of a read lease may delay a write.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cluster to which a connector writes, and the settings for connections to it that need a longer time limit.

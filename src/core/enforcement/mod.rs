@@ -15,6 +15,8 @@
 //!
 //! Messages decide about live points, a clock only about silent ones. [`SafetyRule`] lists what the promise depends on.
 //! Clocks may differ by [`DRIFT_PERCENT`] in speed, and in nothing else.
+//!
+//! `read_leases` uses the same table for another promise: linearizable reads that ask no leader.
 
 mod ceiling;
 mod delivery;
@@ -23,6 +25,7 @@ mod leases;
 mod model_check;
 mod point;
 mod predecessor;
+mod read_leases;
 mod relay;
 mod rules;
 #[cfg(test)]
@@ -33,6 +36,9 @@ pub use delivery::DeliveryState;
 pub use leases::{LeaseTable, PointReadiness, PointRegistration};
 pub use point::{CheckGuard, EnforcementPoint};
 pub use predecessor::Predecessor;
+pub use read_leases::{
+    ClockReading, HolderRegistration, LeaseGrantor, LeaseHolder, LeaseRefusal, READ_LEASE, ReadLeaseRule, stable_index,
+};
 pub use relay::Relay;
 pub use rules::SafetyRule;
 

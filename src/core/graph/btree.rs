@@ -50,11 +50,15 @@ impl Tree {
         replaced
     }
 
-    /// Removes the entry of the same relationship, if it exists.
-    pub(super) fn remove(&mut self, wanted: &Entry, sorter: EntryOrder<'_>) -> Option<Entry> {
-        let found = self.find(wanted, sorter)?;
-        remove(&mut self.root, wanted, sorter, &mut self.bytes);
-        self.len -= 1;
+    /// Removes the entries of the same relationships as `wanted`, as far as they exist, and visits them. Sorts `wanted`,
+    /// so that each node is visited once.
+    pub(super) fn remove(&mut self, wanted: &mut [Entry], sorter: EntryOrder<'_>, mut visit: impl FnMut(Entry)) {
+        // A stable sort is quick where the entries are in order already, as within the groups of a scan.
+        wanted.sort_by(|a, b| sorter.compare(a, b));
+        remove(&mut self.root, wanted, sorter, &mut self.bytes, &mut |removed| {
+            self.len -= 1;
+            visit(removed);
+        });
         while let Node::Inner(inner) = &self.root
             && let [only] = inner.children.as_slice()
         {
@@ -62,7 +66,6 @@ impl Tree {
             self.bytes = self.bytes.saturating_sub(self.root.bytes());
             self.root = only;
         }
-        Some(found)
     }
 
     /// Finds the entry of the same relationship.
@@ -182,23 +185,38 @@ fn insert_into_inner(children: &mut Children, at: usize, child: Child) -> Option
     Some(Child { first: right[0].first, node: Node::inner(right) })
 }
 
-/// Removes an entry, which must exist.
-fn remove(node: &mut Node, wanted: &Entry, sorter: EntryOrder<'_>, bytes: &mut usize) {
+/// Removes those of the sorted entries that exist. From the last to the first, so that few entries of a leaf move.
+fn remove(
+    node: &mut Node,
+    mut wanted: &[Entry],
+    sorter: EntryOrder<'_>,
+    bytes: &mut usize,
+    visit: &mut impl FnMut(Entry),
+) {
     node.own(bytes);
     match node {
         Node::Leaf(leaf) => {
             let leaf = owned(leaf);
-            if let Ok(at) = sorter.search(&leaf.entries, wanted) {
-                leaf.entries.remove(at);
-                leaf.mark();
+            let mut end = leaf.entries.len();
+            for wanted in wanted.iter().rev() {
+                if let Some(at) = leaf.entries[..end].iter().rposition(|entry| is_same(entry, wanted)) {
+                    visit(leaf.entries.remove(at));
+                    end = at;
+                }
             }
+            leaf.mark();
         }
         Node::Inner(inner) => {
             let inner = owned(inner);
-            let at = inner.child_of(wanted, sorter);
-            remove(&mut inner.children[at].node, wanted, sorter, bytes);
-            merge(&mut inner.children, at, bytes);
-            inner.mark();
+            while let Some((last, before)) = wanted.split_last() {
+                let at = inner.child_of(last, sorter);
+                let first = inner.children[at].first;
+                let earlier = before.partition_point(|entry| at > 0 && sorter.compare(entry, &first).is_lt());
+                remove(&mut inner.children[at].node, &wanted[earlier..], sorter, bytes, visit);
+                wanted = &wanted[..earlier];
+                merge(&mut inner.children, at, bytes);
+                inner.mark();
+            }
         }
     }
 }

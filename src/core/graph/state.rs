@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
+use smallvec::SmallVec;
 
 use super::btree::{EntryOrder, Tree};
 use super::entry::{Entry, EntryKey, GraphFull, Id, KindId};
@@ -163,18 +164,24 @@ impl State {
         self.qualified.remove_mut(entry_key);
     }
 
-    /// Removes a relationship.
-    pub(super) fn delete(&mut self, key: &TupleKey) -> Option<Entry> {
-        let entry_key = self.entry_key(Probe::of(key), &mut ProbeHint::Unknown)?;
-        let wanted = Entry::wanted(entry_key);
+    /// Removes relationships. Returns how many of them existed.
+    pub(super) fn delete(&mut self, keys: &[TupleKey]) -> usize {
+        let known = keys.iter().filter_map(|key| self.entry_key(Probe::of(key), &mut ProbeHint::Unknown));
+        let mut wanted: SmallVec<[Entry; 1]> = known.map(Entry::wanted).collect();
+        if wanted.is_empty() {
+            return 0;
+        }
+        let mut turned: SmallVec<[Entry; 1]> = wanted.iter().map(|entry| entry.turned()).collect();
         let Self { ids, kinds, by_resource, by_subject, .. } = self;
         let sorter = |order| EntryOrder { order, ids, kinds };
-        let removed = by_resource.remove(&wanted, sorter(ScanOrder::ByResource))?;
-        by_subject.remove(&wanted.turned(), sorter(ScanOrder::BySubject));
-        if removed.is_qualified() {
-            self.unqualify(&entry_key);
-        }
-        Some(removed)
+        let before = by_resource.len();
+        let mut qualified = Vec::new();
+        by_resource.remove(&mut wanted, sorter(ScanOrder::ByResource), |removed| {
+            qualified.extend(removed.is_qualified().then(|| removed.key()));
+        });
+        by_subject.remove(&mut turned, sorter(ScanOrder::BySubject), |_| {});
+        qualified.iter().for_each(|entry_key| self.unqualify(entry_key));
+        before - self.by_resource.len()
     }
 
     /// Packs the relationships into as little memory as they need.

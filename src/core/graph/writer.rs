@@ -43,7 +43,7 @@ impl GraphWriter {
     pub fn load(&mut self, at: Revision, tuple: &Tuple) -> Result<(), GraphFull> {
         if self.next.scope.holds(&tuple.key.resource.object_type, &tuple.key.relation) {
             self.next.load(tuple, at)?;
-            self.changed(at);
+            self.changed(at, 1);
         }
         Ok(())
     }
@@ -52,22 +52,28 @@ impl GraphWriter {
     pub fn put(&mut self, at: Revision, tuple: &Tuple) -> Result<(), GraphFull> {
         if self.next.scope.holds(&tuple.key.resource.object_type, &tuple.key.relation) {
             self.next.put(tuple, at)?;
-            self.changed(at);
+            self.changed(at, 1);
         }
         Ok(())
     }
 
     /// Removes a relationship deleted at `at`, if it exists.
     pub fn delete(&mut self, at: Revision, key: &TupleKey) {
-        if self.next.delete(key).is_some() {
-            self.changed(at);
+        self.delete_all(at, std::slice::from_ref(key));
+    }
+
+    /// Like [`Self::delete`] for each of `keys`, which costs less than one by one.
+    pub fn delete_all(&mut self, at: Revision, keys: &[TupleKey]) {
+        let count = self.next.delete(keys);
+        if count > 0 {
+            self.changed(at, count);
         }
     }
 
-    fn changed(&mut self, at: Revision) {
+    fn changed(&mut self, at: Revision, count: usize) {
         let changes = self.changes.get_or_insert(Changes { first: at, last: at, count: 0 });
         changes.last = changes.last.max(at);
-        changes.count += 1;
+        changes.count += count;
     }
 
     /// Publishes the next state, which can be read once [`GraphRevision::advance`](super::GraphRevision::advance) was called with `applied`. The first
@@ -126,7 +132,7 @@ impl GraphWriter {
     /// memory, but no view from `at` on shows them.
     pub fn narrow(&mut self, at: Revision, scope: RelationSet) {
         self.next.scope = Arc::new(scope);
-        self.changed(at);
+        self.changed(at, 1);
     }
 
     /// Which relations are held.

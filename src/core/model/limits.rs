@@ -192,3 +192,7 @@ pub const POINT_VERSION_BYTES: usize = 64;
 pub const POINT_MODES: usize = 10_000;
 /// Questions that an enforcement point answers.
 pub const POINT_QUESTIONS: usize = 100;
+/// Regions with local reads.
+pub const LOCAL_READ_REGIONS: usize = 32;
+/// Holders of read leases. Every write waits for each; further nodes read by read index.
+pub const READ_LEASE_HOLDERS: usize = 64;

@@ -353,6 +353,8 @@ pub enum MetaKey {
     Sources,
     /// The enforcement points that no write waits for, as the Raft layer encodes them.
     UnawaitedPoints,
+    /// The regions with local reads and the holders of read leases, as the Raft layer encodes them.
+    ReadLeases,
 }
 
 /// A durable state that one writer extends and many readers see.
@@ -437,6 +439,8 @@ pub enum StoreChange {
     Put(Tuple),
     /// A tuple was removed.
     Delete(TupleKey),
+    /// These tuples were removed.
+    DeleteAll(Arc<Vec<TupleKey>>),
     /// The store was deleted, with all of its tuples.
     DeleteStore,
 }
@@ -522,6 +526,11 @@ pub trait StateBatch: ModelBatch {
 
     /// Removes a tuple at `at`; earlier revisions still show it.
     fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError>;
+
+    /// Like [`StateBatch::delete`] for each of `keys`, which costs less than one by one.
+    fn delete_all(&mut self, store: StoreId, at: Revision, keys: Vec<TupleKey>) -> Result<(), StoreError> {
+        keys.iter().try_for_each(|key| self.delete(store, at, key))
+    }
 
     /// Begins to index tuples by expiration, for [`StateStore::expired`]. Must be called once, before the first call of
     /// `expired`.

@@ -17,9 +17,9 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
 use super::{
-    ClusterSettings, FloorTable, PointTable, ShadowTable, SourceTable, cluster_settings, counters, enforcement_points,
-    floors, history, idempotency, openfga, schema_versions, shadows, sources, stores, suspensions, time_repair, trail,
-    tuples,
+    ClusterSettings, FloorTable, HolderTable, PointTable, ShadowTable, SourceTable, cluster_settings, counters,
+    enforcement_points, floors, history, idempotency, openfga, read_leases, schema_versions, shadows, sources, stores,
+    suspensions, time_repair, trail, tuples,
 };
 use crate::disk_health::DiskTimer;
 use crate::entry_record::record_of;
@@ -37,6 +37,7 @@ pub(crate) struct Applier<S> {
     floors: Arc<FloorTable>,
     shadows: Arc<ShadowTable>,
     points: Arc<PointTable>,
+    holders: Arc<HolderTable>,
     sources: Arc<SourceTable>,
     suspensions: Arc<SuspensionHistory>,
     settings: Arc<ClusterSettings>,
@@ -96,6 +97,9 @@ pub(crate) trait Apply: Send + Sync {
     /// The enforcement points. Each change makes a new table.
     fn points(&self) -> &Arc<PointTable>;
 
+    /// The regions with local reads, and the holders of read leases. Each change makes a new table.
+    fn holders(&self) -> &Arc<HolderTable>;
+
     /// The suspensions. Each change makes a new value.
     fn suspensions(&self) -> &Arc<SuspensionHistory>;
 
@@ -134,6 +138,10 @@ impl<S: StateStore> Apply for Applier<S> {
         &self.points
     }
 
+    fn holders(&self) -> &Arc<HolderTable> {
+        &self.holders
+    }
+
     fn suspensions(&self) -> &Arc<SuspensionHistory> {
         &self.suspensions
     }
@@ -153,6 +161,7 @@ impl<S: StateStore> Apply for Applier<S> {
         self.shadows = Arc::new(ShadowTable::read(&*self.store)?);
         self.sources = Arc::new(SourceTable::read(&*self.store)?);
         self.points = Arc::new(PointTable::read(&*self.store)?);
+        self.holders = Arc::new(HolderTable::read(&*self.store)?);
         self.suspensions = Arc::new(suspensions::read(&*self.store)?);
         self.settings = Arc::new(ClusterSettings::read(&*self.store)?);
         self.trail = TrailHead::read(&*self.store)?;
@@ -183,6 +192,7 @@ impl<S: StateStore> Applier<S> {
         let shadows = Arc::new(ShadowTable::read(&*store)?);
         let sources = Arc::new(SourceTable::read(&*store)?);
         let points = Arc::new(PointTable::read(&*store)?);
+        let holders = Arc::new(HolderTable::read(&*store)?);
         let suspensions = Arc::new(suspensions::read(&*store)?);
         let settings = Arc::new(ClusterSettings::read(&*store)?);
         let trail = TrailHead::read(&*store)?;
@@ -194,6 +204,7 @@ impl<S: StateStore> Applier<S> {
             floors,
             shadows,
             points,
+            holders,
             sources,
             suspensions,
             settings,
@@ -395,6 +406,9 @@ impl<S: StateStore> Applier<S> {
             CommandBody::Ingest(ingest) => sources::ingest(batch, context, ingest),
             CommandBody::ChangeSource(change) => sources::change(batch, &mut self.sources, context, change),
             CommandBody::ChangePoints(change) => enforcement_points::change(batch, &mut self.points, context, change),
+            CommandBody::ChangeReadLeases(change) => {
+                read_leases::change(batch, &mut self.holders, &self.settings, context, change)
+            }
             CommandBody::Modelled(change) => openfga::change(store, batch, context, change),
             CommandBody::Authored(authored) => self.body(store, batch, context, &authored.change),
             CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),
@@ -411,6 +425,11 @@ impl<S: StateStore> Applier<S> {
 /// The log's time in the state of `store`.
 pub fn log_time(store: &dyn StateStore) -> Result<TimestampMs, StoreError> {
     Ok(read_state(store)?.cluster_time)
+}
+
+/// The last entry whose effects can be read from `store`, also while its commit has not returned.
+pub fn stored_revision(store: &dyn StateStore) -> Result<Revision, StoreError> {
+    Ok(read_state(store)?.revision())
 }
 
 fn read_state<S: StateStore + ?Sized>(store: &S) -> Result<AppliedState, StoreError> {
@@ -438,6 +457,7 @@ fn scans(entry: &Entry) -> bool {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange
+        | CommandBody::ChangeReadLeases(_)
         | CommandBody::RemoveExpired(_)
         | CommandBody::CreateStore(_)
         | CommandBody::DeleteStore(_)

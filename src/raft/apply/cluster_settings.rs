@@ -31,8 +31,13 @@ impl ClusterSettings {
     /// Whether a member is in the home region. Without a home region, every member is.
     #[must_use]
     pub fn is_home(&self, node_id: u64) -> bool {
-        let region = self.localities.get(&node_id).and_then(|locality| locality.region.as_ref());
-        self.home_region.is_none() || region == self.home_region.as_ref()
+        self.home_region.is_none() || self.region_of(node_id) == self.home_region.as_ref()
+    }
+
+    /// The region of a member, if it has reported one.
+    #[must_use]
+    pub fn region_of(&self, node_id: u64) -> Option<&PlaceName> {
+        self.localities.get(&node_id)?.region.as_ref()
     }
 
     /// Reads the settings from a store.

@@ -16,6 +16,11 @@ use super::command_context::CommandContext;
 use super::prescan::{DeletionMatches, PrescanDelta, written};
 use crate::{DeleteStep, DeleteTuples, FeatureLevel, Refusal, WriteSchema};
 
+/// A deletion that finds more than a few tuples reserves room for many at once. Memory that is never touched costs nothing,
+/// while growing step by step touches twice as much as is needed.
+const FEW_TUPLES: usize = 4_096;
+const MANY_TUPLES: usize = 100_000;
+
 /// The first tuple that matches and has not expired at `now`, if any.
 fn first_match(view: &dyn ReadView, filter: &TupleFilter, now: TimestampMs) -> Result<Option<TupleKey>, StoreError> {
     let mut found = None;
@@ -115,6 +120,9 @@ pub(super) fn unexpired_deletions(
         let is_over = row.tuple.qualifiers.expired(now);
         let (into, remaining) =
             if is_over { (&mut expired, DeleteTuples::MAX_EXPIRED_PER_DELETION) } else { (&mut living, limit) };
+        if into.len() == FEW_TUPLES {
+            into.reserve(remaining.min(MANY_TUPLES).saturating_sub(FEW_TUPLES));
+        }
         if into.len() < remaining {
             into.push(row.tuple);
         } else if delete.allow_partial || !is_over {

@@ -8,6 +8,7 @@ mod feature_level;
 mod idempotency;
 mod openfga;
 mod prescan;
+mod read_leases;
 mod schema_versions;
 mod settings;
 mod shadows;
@@ -133,6 +134,7 @@ struct Dump {
     sources: Option<Vec<u8>>,
     key_values: Vec<(Vec<u8>, Vec<u8>)>,
     points: (Option<Vec<u8>>, Option<Vec<u8>>),
+    read_leases: Option<Vec<u8>>,
     stores: (Option<Vec<u8>>, Vec<StoreRecord>),
     models: Vec<StoredModel>,
     releases: Option<Arc<SchemaReleases>>,
@@ -188,6 +190,7 @@ fn dump<S: StateStore>(store: &S) -> Dump {
         sources: store.meta(MetaKey::Sources).unwrap(),
         key_values,
         points: (store.meta(MetaKey::Points).unwrap(), store.meta(MetaKey::UnawaitedPoints).unwrap()),
+        read_leases: store.meta(MetaKey::ReadLeases).unwrap(),
         stores: (store.meta(MetaKey::Stores).unwrap(), store.list_stores(None, usize::MAX).unwrap()),
         models: view.metadata().models().list(Revision::new(u64::MAX), usize::MAX).unwrap(),
         releases,
@@ -449,6 +452,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange
+        | CommandBody::ChangeReadLeases(_)
         | CommandBody::RemoveExpired(_)
         | CommandBody::CreateStore(_)
         | CommandBody::DeleteStore(_)

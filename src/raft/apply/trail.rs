@@ -9,9 +9,9 @@ use super::command_context::CommandContext;
 use crate::openraft_types::{LogId, StoredMembership};
 use crate::trail::MemberAnnouncement;
 use crate::{
-    ChangeReleases, ChangeSuspensions, CommandBody, CreateStore, DeleteStep, GuardedUndo, OpenfgaChange, Outcome,
-    PointChange, ReleaseChange, SchemaDigest, SourceChange, TrailAction, TrailHead, TrailMembers, TrailRecord,
-    TrailStore, codec,
+    ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore, DeleteStep, GuardedUndo,
+    OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest, SourceChange, TrailAction, TrailHead,
+    TrailMembers, TrailRecord, TrailStore, codec,
 };
 
 /// The head of a trail that begins with the entry at `at`. If no command came before it, the trail lacks nothing.
@@ -197,6 +197,10 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
             | PointChange::RegisterUnawaited { .. }
             | PointChange::GiveUp { .. } => None,
         },
+        // Holders come and go by themselves.
+        CommandBody::ChangeReadLeases(change) => {
+            as_it_is(command.change.clone()).filter(|_| matches!(change, ChangeReadLeases::SetRegions { .. }))
+        }
         CommandBody::AdmitNode(address) => {
             let Outcome::Admitted { node_id } = command.outcome else { return None };
             Some(TrailAction::AdmitNode { node_id: *node_id, address: address.clone() })

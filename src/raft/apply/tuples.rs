@@ -131,9 +131,8 @@ pub(super) fn delete<S: StateStore>(
         None => None,
     };
     let taken = match known {
-        Some(DeletionMatches { tuples, end }) => {
-            let is_over = |tuple: &Tuple| tuple.qualifiers.expired(context.now);
-            let (expired, mut tuples): (Vec<_>, Vec<_>) = tuples.into_iter().partition(is_over);
+        Some(DeletionMatches { mut tuples, end }) => {
+            let expired: Vec<_> = tuples.extract_if(.., |tuple| tuple.qualifiers.expired(context.now)).collect();
             let count = tuples.len() as u64;
             if count <= delete.limit && end.is_some() {
                 return Ok(Outcome::Refused(Refusal::ValidationOutdated));
@@ -210,13 +209,15 @@ fn remove<B: StateBatch>(
     if let Some(refusal) = context.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
         return Ok(Some(refusal));
     }
-    let mut updates = Vec::with_capacity(tuples.len());
-    let mut told = DeleteEvents::at(context.level);
-    for tuple in tuples {
-        batch.delete(delete.store, context.at, &tuple.key)?;
-        updates.push(told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
+    if tuples.is_empty() {
+        return Ok(None);
     }
-    record_change(batch, delete.store, context, updates, &delete.metadata_json)?;
+    let mut told = DeleteEvents::at(context.level);
+    let updates = tuples.into_iter().map(|tuple| told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
+    let change = context.change(updates.collect(), delete.metadata_json.clone());
+    batch.put_change(delete.store, context.at, &change)?;
+    // The keys are moved, not copied: for a large deletion, fresh memory costs more than anything done in it.
+    batch.delete_all(delete.store, context.at, change.updates.into_iter().map(|update| update.tuple.key).collect())?;
     Ok(None)
 }
 

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry_record::KeptRecord;
 use crate::{
-    AuthoredChange, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, FeatureLevel, GuardedUndo, Ingest,
-    OpenfgaChange, PrescannedChange, RepairTime, SetShadow, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+    AuthoredChange, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource, ChangeSuspensions, FeatureLevel,
+    GuardedUndo, Ingest, OpenfgaChange, PointChange, PrescannedChange, RepairTime, SetShadow, SourceRefusal,
+    SourceReport, TupleChange, UndoTuples,
 };
 
 /// One entry of the log.
@@ -110,6 +111,8 @@ pub enum CommandBody {
     RepairTime(RepairTime),
     /// Change nothing, but name the author of the change to the members that follows.
     AnnounceMemberChange,
+    /// Name the regions with local reads, or change the holders of read leases.
+    ChangeReadLeases(ChangeReadLeases),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -126,6 +129,7 @@ macro_rules! bodies_from {
 bodies_from! {
     ChangeCounter(ChangeCounter),
     ChangePoints(ChangePoints),
+    ChangeReadLeases(ChangeReadLeases),
     ChangeReleases(ChangeReleases),
     ChangeSource(ChangeSource),
     ChangeSuspensions(ChangeSuspensions),
@@ -170,6 +174,7 @@ impl CommandBody {
             | Self::SetHomeRegion { .. }
             | Self::RepairTime(_)
             | Self::AnnounceMemberChange
+            | Self::ChangeReadLeases(_)
             | Self::CreateStore(_)
             | Self::DeleteStore(_) => None,
         }
@@ -198,6 +203,7 @@ impl CommandBody {
             | Self::SetHomeRegion { .. }
             | Self::RepairTime(_)
             | Self::AnnounceMemberChange
+            | Self::ChangeReadLeases(_)
             | Self::RemoveExpired(_)
             | Self::CreateStore(_)
             | Self::DeleteStore(_)
@@ -236,6 +242,7 @@ impl CommandBody {
             Self::ChangeSuspensions(change) => change.change.level(),
             Self::RepairTime(_) => FeatureLevel::TIME_REPAIR,
             Self::AnnounceMemberChange => FeatureLevel::TRAIL,
+            Self::ChangeReadLeases(_) => FeatureLevel::LOCAL_READS,
             Self::ChangeReleases(change) => change.change.level(),
             Self::Ingest(ingest) if ingest.changes.iter().any(|change| change.state.is_partial()) => {
                 FeatureLevel::PARTIAL_ROWS
@@ -247,6 +254,21 @@ impl CommandBody {
             Self::UndoTuples(_) => FeatureLevel::PROVENANCE,
             Self::GuardedUndo(_) => FeatureLevel::TRACES,
         }
+    }
+
+    /// Whether its proposal is answered only when its index is stable. That holds for all commands but those that say whom
+    /// writes wait for: they would wait for the very holder that they are about, or add its delay to that of a point.
+    #[must_use]
+    pub fn awaits_holders(&self) -> bool {
+        !matches!(
+            self.change(),
+            Self::ChangePoints(ChangePoints { change: PointChange::GiveUp { .. }, .. })
+                | Self::ChangeReadLeases(
+                    ChangeReadLeases::Register { .. }
+                        | ChangeReadLeases::Release { .. }
+                        | ChangeReadLeases::GiveUp { .. }
+                )
+        )
     }
 }
 
@@ -551,12 +573,12 @@ pub enum Refusal {
     },
     /// The version of the schema is not being rolled out.
     NoRollout,
-    /// The limit on enforcement points is reached.
+    /// The limit on enforcement points, or on holders of read leases, is reached.
     TooManyPoints {
         /// The limit.
         limit: u64,
     },
-    /// Another enforcement point has the instance number.
+    /// Another enforcement point, or holder of a read lease, has the instance number.
     PointTaken,
     /// The command is valid in another term only.
     TermPassed,

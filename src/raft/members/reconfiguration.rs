@@ -104,6 +104,7 @@ impl Replica {
         if voted || node_id == membership.me {
             self.take_vote(&membership, node_id).await?;
         }
+        self.read_leases().dismiss(node_id).await;
         let removed = self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
         removed.map_err(|error| if voted { error.into_interrupted() } else { error })?;
         Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })

@@ -40,7 +40,7 @@ impl Replica {
         let proposed = tokio::time::timeout(COMMIT_LIMIT, self.proposer().propose_here(rand::random(), raise)).await;
         let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
         match proposed.map_err(unknown)? {
-            Attempt::Applied(applied) => {
+            Attempt::Applied(applied) | Attempt::Unstable(applied) => {
                 let settled = applied.settle::<RaiseLevel>();
                 match settled.map_err(|unsettled| MemberChangeError::Unknown(unsettled.to_string()))?.outcome {
                     Ok(()) => {

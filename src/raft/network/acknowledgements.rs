@@ -4,11 +4,15 @@
 //! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader and stops it. The loss of
 //! one node must not stop the leader: the node is sent nothing more, and is told what it acknowledged, so that it
 //! fences itself (`src/raft/fencing/comparison.rs`).
+//!
+//! A conflict proves a loss only of what was acknowledged before its append was sent. An append that has overtaken an earlier
+//! one is refused for the lack of entries that the node acknowledges a moment later.
 
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use quorate_runtime::log_error;
+use quorate_runtime::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -53,6 +57,15 @@ pub(super) struct LogLost {
     missing: u64,
 }
 
+/// A conflict at an acknowledged entry, which openraft must not hear of.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum AcknowledgedConflict {
+    #[error(transparent)]
+    Lost(LogLost),
+    #[error("an append reached node {node_id} before the one with index {missing}; it is sent again")]
+    Overtaking { node_id: u64, missing: u64 },
+}
+
 impl Acknowledgements {
     /// Records that `node_id` has the log up to `log_id`, durably, and said so to the leader of `vote`.
     pub(super) fn note(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) {
@@ -84,6 +97,11 @@ impl Acknowledgements {
         })
     }
 
+    /// The last index that `node_id` has acknowledged to the leader of `vote`.
+    pub(super) fn index_of(&self, node_id: u64, vote: Vote) -> Option<u64> {
+        self.by_node.lock().get(&node_id).filter(|mark| mark.vote == vote).map(|mark| mark.log_id.index)
+    }
+
     /// Lets `node_id` lack what it has acknowledged so far.
     pub(crate) fn forget(&self, node_id: u64) {
         self.by_node.lock().remove(&node_id);
@@ -94,14 +112,22 @@ impl Acknowledgements {
         self.loss.notified().await;
     }
 
-    /// Handles the report of `node_id` that it does not have `log_id`. An error if it had acknowledged that entry;
-    /// logged only once.
-    pub(super) fn conflict(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) -> Result<(), LogLost> {
-        let Some(missing) = log_id else { return Ok(()) };
+    /// Handles the report of `node_id` that it does not have `missing`. `before` is its [index](Self::index_of) from before
+    /// the append was sent. An error if it has acknowledged that entry; a loss is logged only once.
+    pub(super) fn conflict(
+        &self,
+        node_id: u64,
+        vote: Vote,
+        missing: LogId,
+        before: Option<u64>,
+    ) -> Result<(), AcknowledgedConflict> {
         let mut by_node = self.by_node.lock();
         let Some(mark) = by_node.get_mut(&node_id) else { return Ok(()) };
         if mark.vote != vote || missing.index > mark.log_id.index {
             return Ok(());
+        }
+        if before < Some(missing.index) && !Mutant::OvertakingFences.is_on() {
+            return Err(AcknowledgedConflict::Overtaking { node_id, missing: missing.index });
         }
         let lost = LogLost { node_id, acknowledged: mark.log_id.index, missing: missing.index };
         if !std::mem::replace(&mut mark.told, true) {
@@ -110,7 +136,7 @@ impl Acknowledgements {
                 log_error!(target_node = node_id, "{lost}");
             }
         }
-        Err(lost)
+        Err(AcknowledgedConflict::Lost(lost))
     }
 }
 
@@ -131,14 +157,27 @@ mod tests {
         Some(LogId::new(openraft::impls::leader_id_std::LeaderId::new(term, 1).to_committed(), index))
     }
 
+    /// The conflict of an append that was sent after all acknowledgements.
+    fn conflict(
+        acknowledged: &Acknowledgements,
+        node_id: u64,
+        vote: Vote,
+        missing: Option<LogId>,
+    ) -> Result<(), LogLost> {
+        let before = acknowledged.index_of(node_id, vote);
+        acknowledged.conflict(node_id, vote, missing.unwrap(), before).map_err(|conflict| match conflict {
+            AcknowledgedConflict::Lost(lost) => lost,
+            AcknowledgedConflict::Overtaking { .. } => panic!("{conflict}"),
+        })
+    }
+
     #[test]
     fn what_was_never_acknowledged_may_be_missing() {
         let acknowledged = Acknowledgements::default();
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 5)), Ok(()));
+        assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 5)), Ok(()));
         acknowledged.note(NODE, vote(1), log_id(1, 4));
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 5)), Ok(()));
-        assert_eq!(acknowledged.conflict(NODE + 1, vote(1), log_id(1, 4)), Ok(()), "another node");
-        assert_eq!(acknowledged.conflict(NODE, vote(1), None), Ok(()), "nothing is asked of it");
+        assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 5)), Ok(()));
+        assert_eq!(conflict(&acknowledged, NODE + 1, vote(1), log_id(1, 4)), Ok(()), "another node");
     }
 
     #[test]
@@ -147,9 +186,9 @@ mod tests {
         acknowledged.note(NODE, vote(1), log_id(1, 9));
         acknowledged.note(NODE, vote(1), log_id(1, 3));
         acknowledged.note(NODE, vote(1), None);
-        let lost = acknowledged.conflict(NODE, vote(1), log_id(1, 9)).unwrap_err();
+        let lost = conflict(&acknowledged, NODE, vote(1), log_id(1, 9)).unwrap_err();
         assert_eq!((lost.acknowledged, lost.missing), (9, 9), "an answer that comes late takes nothing back");
-        assert_eq!(acknowledged.conflict(NODE, vote(1), log_id(1, 1)).unwrap_err().missing, 1);
+        assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 1)).unwrap_err().missing, 1);
     }
 
     #[test]
@@ -168,9 +207,9 @@ mod tests {
     fn what_another_leader_was_told_does_not_bind() {
         let acknowledged = Acknowledgements::default();
         acknowledged.note(NODE, vote(1), log_id(1, 9));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(1, 9)), Ok(()));
+        assert_eq!(conflict(&acknowledged, NODE, vote(2), log_id(1, 9)), Ok(()));
         acknowledged.note(NODE, vote(2), log_id(2, 5));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(1, 9)), Ok(()));
-        assert_eq!(acknowledged.conflict(NODE, vote(2), log_id(2, 5)).unwrap_err().missing, 5);
+        assert_eq!(conflict(&acknowledged, NODE, vote(2), log_id(1, 9)), Ok(()));
+        assert_eq!(conflict(&acknowledged, NODE, vote(2), log_id(2, 5)).unwrap_err().missing, 5);
     }
 }

@@ -20,7 +20,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::HttpConnector;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{Pem, Tls};
 use quorate_wire::quorate::peer::peer_service_client::PeerServiceClient;
@@ -35,7 +35,7 @@ use tower::util::MapResponse;
 use super::envelope::NodeRemoval;
 use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
-use super::transport::{CallError, Rpc, Transport};
+use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::codec::RECORD_BYTES;
 
 /// Longer than the one second after which TCP retries when the first packet was lost.
@@ -68,19 +68,25 @@ impl Connections {
         Self { tls, lines: ConnectionPool::default() }
     }
 
-    fn line(&self, lane: TrafficClass, address: &str) -> Result<PeerConnection, CallError> {
+    /// The connections that have the current certificates.
+    fn open(&self) -> MutexGuard<'_, OpenConnections> {
         let pem = self.tls.as_ref().map(|tls| tls.pem());
         let mut open = self.lines.0.lock();
         // A channel reconnects by itself, and would keep using its original certificate.
         if pem.as_ref().map(Arc::as_ptr) != open.pem.as_ref().map(Arc::as_ptr) {
-            *open = OpenConnections { pem: pem.clone(), lines: BTreeMap::new() };
+            *open = OpenConnections { pem, lines: BTreeMap::new() };
         }
+        open
+    }
+
+    fn line(&self, lane: TrafficClass, address: &str) -> Result<PeerConnection, CallError> {
+        let mut open = self.open();
         let key = (lane, address.to_owned());
         let known = open.lines.get(&key);
         if let Some(line) = known.filter(|line| !line.is_silent()) {
             return Ok(line.clone());
         }
-        let line = PeerConnection::new(lane, connect(lane, address, pem.as_deref())?, known.is_some());
+        let line = PeerConnection::new(lane, connect(lane, address, open.pem.as_deref())?, known.is_some());
         open.lines.insert(key, line.clone());
         Ok(line)
     }
@@ -192,6 +198,42 @@ impl Transport for Connections {
         }
         .boxed()
     }
+
+    fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {
+        // A silent connection is not replaced from here: a large append may still be on its way.
+        let line =
+            self.open().lines.get(&(TrafficClass::Log, address.to_owned())).filter(|line| !line.is_silent())?.clone();
+        let messages = match &*line.stream.lock() {
+            StreamState::Open(messages) if messages.keeps_order() => Arc::clone(messages),
+            StreamState::Open(_) | StreamState::Absent | StreamState::Opening | StreamState::Unsupported(_) => {
+                return None;
+            }
+        };
+        Some(Arc::new(LogStream { lines: self.lines.clone(), line, messages }))
+    }
+}
+
+/// The open stream of a connection for the log.
+struct LogStream {
+    lines: ConnectionPool,
+    line: PeerConnection,
+    messages: Arc<MessageStream>,
+}
+
+impl OrderedStream for LogStream {
+    fn id(&self) -> usize {
+        self.messages.id()
+    }
+
+    fn address(&self) -> &str {
+        self.messages.address()
+    }
+
+    fn enqueue(&self, envelope: Envelope) -> BoxFuture<'static, Result<Reply, CallError>> {
+        let reply = self.messages.enqueue(envelope);
+        let (lines, line, address) = (self.lines.clone(), self.line.clone(), self.address().to_owned());
+        async move { lines.outcome(&line, address, reply).await }.boxed()
+    }
 }
 
 /// Creates a connection that opens with the first call, and the count of its sockets.
@@ -280,8 +322,8 @@ impl CallError {
 /// A connection for short messages is abandoned after this long without any answer while one is due. TCP would retry by
 /// itself, but after a partition it would wait as long again as the partition lasted.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// The limit of silence for a connection that carries much data. Such a connection has one message at a time, which
-/// gets the time that it needs: the next message begins after its answer or its timeout.
+/// The limit of silence for a connection that carries much data. A message on it gets the time that it needs: only a call
+/// replaces the connection, and the next call begins after all answers or a timeout.
 const LONG_SILENCE: Duration = Duration::from_secs(5);
 
 /// The purpose of a connection.
@@ -360,7 +402,7 @@ enum StreamState {
     Absent,
     /// The other node has not accepted it yet.
     Opening,
-    Open(MessageStream),
+    Open(Arc<MessageStream>),
     /// The other node's version did not know streams at this time.
     Unsupported(Instant),
 }
@@ -430,7 +472,7 @@ impl PeerConnection {
         match client(self).exchange(requests).await {
             Ok(response) => {
                 self.runtime.spawn(stream.receive(response.into_inner(), self.given_up.clone()));
-                *self.stream.lock() = StreamState::Open(stream);
+                *self.stream.lock() = StreamState::Open(Arc::new(stream));
                 drop(opening);
                 Ok(pending.await)
             }

@@ -36,6 +36,7 @@ pub(crate) enum MessageKind {
     CopyNotice = 19,
     CompareClock = 20,
     Discover = 21,
+    ReadLeases = 22,
 }
 
 impl MessageKind {
@@ -50,7 +51,7 @@ impl MessageKind {
     }
 
     pub(crate) fn of(envelope: &Envelope) -> Result<Self, Status> {
-        const ALL: [MessageKind; 21] = [
+        const ALL: [MessageKind; 22] = [
             MessageKind::Append,
             MessageKind::Vote,
             MessageKind::PreVote,
@@ -72,6 +73,7 @@ impl MessageKind {
             MessageKind::CopyNotice,
             MessageKind::CompareClock,
             MessageKind::Discover,
+            MessageKind::ReadLeases,
         ];
         let known = ALL.into_iter().find(|kind| *kind as u32 == envelope.kind);
         known.ok_or_else(|| {

@@ -2,6 +2,7 @@
 //!
 //! Until this node is a member it refuses all requests: it has no vote and no log.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::{Instrument as _, Span};
 
 use super::announcement::Announcement;
+use super::append_order::{AppendOrder, Turn};
 use super::envelope::{AdmitReply, AdmitRequest, MessageKind, NodeRemoval, PromoteRequest, Rejection};
 use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
@@ -33,6 +35,7 @@ use crate::codec::RECORD_BYTES;
 use crate::election::heartbeats;
 use crate::enforcement::PointRequest;
 use crate::forward::ForwardedProposal;
+use crate::leader_confirmation::AskerVote;
 use crate::members::JoinRequest;
 use crate::openraft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::replica::Replica;
@@ -74,16 +77,47 @@ impl PeerServer {
         self.stop.cancel();
     }
 
-    /// Answers a message that came over a stream as the call for its kind does.
-    async fn answer(&self, envelope: Envelope) -> Result<Reply, Status> {
+    /// Accepts a stream of messages from another node if the first one is for this node, and returns the replies.
+    pub async fn take_stream(
+        &self,
+        mut requests: impl Stream<Item = Result<StreamRequest, Status>> + Send + Unpin + 'static,
+    ) -> Result<BoxStream<'static, Result<StreamReply, Status>>, Status> {
+        let first = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.try_next()).await;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded(format!("no message within {FIRST_MESSAGE_TIMEOUT:?}")))??;
+        let nothing = || Status::invalid_argument("a stream begins with a message");
+        let first = first.ok_or_else(nothing)?;
+        let envelope = first.message.as_ref().ok_or_else(nothing)?;
+        // Unimplemented would mean that this version has no streams.
+        self.open(envelope).map_err(|status| match status.code() {
+            Code::Unimplemented => Status::invalid_argument(status.message()),
+            _ => status,
+        })?;
+        let server = self.clone();
+        let mut order = AppendOrder::default();
+        let answer = move |envelope: Envelope| {
+            let server = server.clone();
+            let turn = if envelope.kind == MessageKind::Append as u32 { order.next_turn() } else { Turn::default() };
+            async move { server.answer(envelope, turn).await }.boxed()
+        };
+        let replies = replies(first, requests, self.stop.clone(), answer)?;
+        Ok(replies.map_ok(|reply| StreamReply { keeps_order: true, ..reply }).boxed())
+    }
+
+    /// Answers a message that came over a stream as the call for its kind does; an append in its turn.
+    async fn answer(&self, envelope: Envelope, turn: Turn) -> Result<Reply, Status> {
         let kind = MessageKind::of(&envelope)?;
         let request = Request::new(envelope);
         let reply = match kind {
-            MessageKind::Append
-            | MessageKind::Vote
+            MessageKind::Append => {
+                let envelope = request.get_ref();
+                append(self.open_as(envelope, kind)?, envelope, turn).await.map(Response::new)
+            }
+            MessageKind::Vote
             | MessageKind::PreVote
             | MessageKind::TransferLeader
             | MessageKind::ReportVote
+            | MessageKind::ReadLeases
             | MessageKind::CompareClock
             | MessageKind::Compare
             | MessageKind::Discover
@@ -256,6 +290,22 @@ fn copy_of(node_id: u64) -> Status {
     Status::failed_precondition(format!("another process answers as node {node_id}, so the sender is a copy of it"))
 }
 
+/// Hands an append to Raft in its turn, and answers it.
+async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Result<Reply, Status> {
+    turn.begin().await;
+    let append: AppendEntriesRequest<TypeConfig> = decode(&envelope.payload)?;
+    replica.standing().confirm_address();
+    let entries = append.entries.iter().map(|entry| entry.log_id);
+    let entries: Vec<LogId> = append.prev_log_id.into_iter().chain(entries).collect();
+    replica.check_leader_completeness(append.vote, &entries).await;
+    check_fence(replica, MessageKind::Append)?;
+    let response = turn.end_with(pin!(heartbeats::answer_append(replica.raft(), append))).await.map_err(stopped)?;
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        *replica.heard_leader().lock() = monotonic();
+    }
+    Ok(reply(replica, &response))
+}
+
 /// The request for a vote, once this node knows that it may give one.
 async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequest<TypeConfig>, Status> {
     let mut request: VoteRequest<TypeConfig> = decode(&envelope.payload)?;
@@ -303,19 +353,7 @@ impl PeerService for PeerServer {
         let (replica, kind) = self.open(&envelope)?;
         let raft = replica.raft();
         match kind {
-            MessageKind::Append => {
-                let append: AppendEntriesRequest<TypeConfig> = decode(&envelope.payload)?;
-                replica.standing().confirm_address();
-                let entries = append.entries.iter().map(|entry| entry.log_id);
-                let entries: Vec<LogId> = append.prev_log_id.into_iter().chain(entries).collect();
-                replica.check_leader_completeness(append.vote, &entries).await;
-                check_fence(replica, kind)?;
-                let response = heartbeats::answer_append(raft, append).await.map_err(stopped)?;
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    *replica.heard_leader().lock() = monotonic();
-                }
-                Ok(Response::new(reply(replica, &response)))
-            }
+            MessageKind::Append => Ok(Response::new(append(replica, &envelope, Turn::default()).await?)),
             MessageKind::Vote => {
                 let vote = vote_request(replica, &envelope).await?;
                 Ok(Response::new(reply(replica, &raft.vote(vote).await.map_err(stopped)?)))
@@ -343,6 +381,14 @@ impl PeerService for PeerServer {
             MessageKind::ReportVote => {
                 let report = replica.report_vote().await.ok_or_else(|| stopped("it holds no vote"))?;
                 Ok(Response::new(reply(replica, &report)))
+            }
+            MessageKind::ReadLeases => {
+                let payload = replica.read_leases().answer(decode(&envelope.payload)?).await;
+                Ok(Response::new(Reply {
+                    payload,
+                    announcement: Some(replica.peers().announced()),
+                    ..Reply::default()
+                }))
             }
             MessageKind::CompareClock => {
                 Ok(Response::new(reply(replica, &replica.answer_about_clock(decode(&envelope.payload)?))))
@@ -383,7 +429,7 @@ impl PeerService for PeerServer {
         check_sender(replica, &envelope).await?;
         let (op_id, body): (u128, Arc<CommandBody>) = decode(&envelope.payload)?;
         let span = continued(envelope.from, &envelope.traceparent, "propose for another node");
-        Ok(Response::new(reply(replica, &replica.proposer().propose_here(op_id, body).instrument(span).await)))
+        Ok(Response::new(reply(replica, &replica.proposer().propose_for_client(op_id, body).instrument(span).await)))
     }
 
     async fn propose_many(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
@@ -393,17 +439,21 @@ impl PeerService for PeerServer {
         let proposals: Vec<ForwardedProposal> = decode(&envelope.payload)?;
         let attempts = proposals.into_iter().map(|ForwardedProposal { op_id, traceparent, body }| {
             let span = continued(envelope.from, &traceparent, "propose for another node");
-            replica.proposer().propose_here(op_id, body).instrument(span)
+            replica.proposer().propose_for_client(op_id, body).instrument(span)
         });
         Ok(Response::new(reply(replica, &join_all(attempts).await)))
     }
 
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let replica = self.open_as(request.get_ref(), MessageKind::ReadIndex)?;
-        let Envelope { from, traceparent, .. } = request.get_ref();
+        let envelope @ Envelope { from, traceparent, payload, .. } = request.get_ref();
         replica.points().note_read_index_request(*from);
         let span = continued(*from, traceparent, "confirm for another node");
-        Ok(Response::new(reply(replica, &replica.read_index_here().instrument(span).await)))
+        // Learners and earlier versions send no vote.
+        let asker =
+            codec::decode(payload).ok().map(|vote| AskerVote { node_id: *from, process: process_of(envelope), vote });
+        let confirmed = replica.proposer().confirmation().confirm_for(asker).instrument(span).await;
+        Ok(Response::new(reply(replica, &confirmed)))
     }
 
     async fn admit(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
@@ -486,24 +536,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<StreamRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let mut requests = request.into_inner();
-        let first = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await;
-        let first =
-            first.map_err(|_| Status::deadline_exceeded(format!("no message within {FIRST_MESSAGE_TIMEOUT:?}")))??;
-        let nothing = || Status::invalid_argument("a stream begins with a message");
-        let first = first.ok_or_else(nothing)?;
-        let envelope = first.message.as_ref().ok_or_else(nothing)?;
-        // Unimplemented would mean that this version has no streams.
-        self.open(envelope).map_err(|status| match status.code() {
-            Code::Unimplemented => Status::invalid_argument(status.message()),
-            _ => status,
-        })?;
-        let server = self.clone();
-        let answer = move |envelope| {
-            let server = server.clone();
-            async move { server.answer(envelope).await }.boxed()
-        };
-        Ok(Response::new(replies(first, requests, self.stop.clone(), answer)?.boxed()))
+        Ok(Response::new(self.take_stream(request.into_inner()).await?))
     }
 }
 

@@ -27,13 +27,13 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
 
-use super::transport::CallError;
+use super::transport::{CallError, OrderedStream};
 
 /// The maximum number of requests on a stream that wait for their replies. A node refuses more.
 pub(super) const REQUESTS_IN_FLIGHT: usize = 1_024;
 
 /// The sending side of a stream. The stream ends once this is dropped and all requests have their replies.
-pub(super) struct MessageStream(Arc<Requests>);
+pub struct MessageStream(Arc<Requests>);
 
 /// The requests of one stream.
 struct Requests {
@@ -53,6 +53,8 @@ struct RequestState {
     pending: BTreeMap<u64, ReplySender>,
     /// Whether the stream takes no further requests.
     is_closed: bool,
+    /// What the last reply said about the order of appends.
+    keeps_order: bool,
     /// Wakes the connection when it can take something.
     connection: Option<Waker>,
 }
@@ -61,7 +63,7 @@ type ReplySender = oneshot::Sender<Result<Reply, CallError>>;
 
 impl MessageStream {
     /// Creates a stream to the node at `address`. The connection takes its requests from the second value.
-    pub(super) fn new(address: String) -> (Self, RequestQueue) {
+    pub fn new(address: String) -> (Self, RequestQueue) {
         let requests = Arc::new(Requests { address, state: Mutex::default() });
         (Self(Arc::clone(&requests)), RequestQueue(requests))
     }
@@ -84,12 +86,18 @@ impl MessageStream {
     }
 
     /// Whether the stream has ended, or will end without taking further requests.
-    pub(super) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.0.state.lock().is_closed
     }
 
+    /// Whether the stream takes requests, and the other node has said that it keeps the order of its appends.
+    pub fn keeps_order(&self) -> bool {
+        let state = self.0.state.lock();
+        state.keeps_order && !state.is_closed
+    }
+
     /// Hands `replies` to those who wait for them, until the stream ends or `given_up` is cancelled.
-    pub(super) fn receive<S>(&self, replies: S, given_up: CancellationToken) -> impl Future<Output = ()> + Send + use<S>
+    pub fn receive<S>(&self, replies: S, given_up: CancellationToken) -> impl Future<Output = ()> + Send + use<S>
     where
         S: Stream<Item = Result<StreamReply, Status>> + Send,
     {
@@ -109,6 +117,24 @@ impl MessageStream {
                 }
             };
             receiver.0.end(&reason);
+        }
+    }
+}
+
+impl OrderedStream for MessageStream {
+    fn id(&self) -> usize {
+        // Each pending reply keeps this address in use.
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    fn enqueue(&self, envelope: Envelope) -> BoxFuture<'static, Result<Reply, CallError>> {
+        match self.send(envelope) {
+            Ok(pending) => pending.boxed(),
+            Err(_) => std::future::ready(Err(self.0.not_sent("its stream takes no further message"))).boxed(),
         }
     }
 }
@@ -137,7 +163,7 @@ impl Requests {
         connection.into_iter().for_each(Waker::wake);
     }
 
-    fn answer(&self, StreamReply { number, content }: StreamReply) {
+    fn answer(&self, StreamReply { number, content, keeps_order }: StreamReply) {
         let outcome = match content {
             Some(Content::Reply(reply)) => Ok(reply),
             Some(Content::Failure(failure)) => {
@@ -148,6 +174,7 @@ impl Requests {
             None => Err(self.lost("its reply cannot be read")),
         };
         let mut state = self.state.lock();
+        state.keeps_order = keeps_order;
         let caller = state.pending.remove(&number);
         // The connection takes the end of a closed stream once nothing is pending.
         let connection = if state.is_closed && state.pending.is_empty() { state.connection.take() } else { None };
@@ -212,7 +239,7 @@ impl Requests {
 }
 
 /// The requests of a stream, in the order in which the connection takes them.
-pub(super) struct RequestQueue(Arc<Requests>);
+pub struct RequestQueue(Arc<Requests>);
 
 impl Stream for RequestQueue {
     type Item = StreamRequest;
@@ -265,8 +292,8 @@ impl Drop for PendingReply {
 
 // The other side of a stream: begins the work for each request, and sends the replies as they come.
 
-/// Answers `first`, and then what comes from `requests`, each by `answer`. Once `stop` is cancelled, no further request is
-/// begun, and the stream ends with the last reply.
+/// Answers `first`, and then what comes from `requests`, each by `answer`, which is called in their order. Once `stop` is
+/// cancelled, no further request is begun, and the stream ends with the last reply.
 pub(super) fn replies<S, A>(
     first: StreamRequest,
     requests: S,
@@ -275,7 +302,7 @@ pub(super) fn replies<S, A>(
 ) -> Result<impl Stream<Item = Result<StreamReply, Status>> + Send, Status>
 where
     S: Stream<Item = Result<StreamRequest, Status>> + Send + Unpin,
-    A: Fn(Envelope) -> BoxFuture<'static, Result<Reply, Status>> + Send,
+    A: FnMut(Envelope) -> BoxFuture<'static, Result<Reply, Status>> + Send,
 {
     let mut serving = Serving {
         requests: Some(requests),
@@ -306,7 +333,7 @@ struct Serving<S, A> {
 impl<S, A> Serving<S, A>
 where
     S: Stream<Item = Result<StreamRequest, Status>> + Unpin,
-    A: Fn(Envelope) -> BoxFuture<'static, Result<Reply, Status>>,
+    A: FnMut(Envelope) -> BoxFuture<'static, Result<Reply, Status>>,
 {
     /// The next message to the other node; `None` after the last one.
     async fn next(&mut self) -> Option<Result<StreamReply, Status>> {
@@ -330,7 +357,8 @@ where
                 },
                 () = &mut self.stop, if !self.is_stopping => {
                     self.is_stopping = true;
-                    return Some(Ok(StreamReply { number: self.last, content: Some(Content::Stopping(true)) }));
+                    let content = Some(Content::Stopping(true));
+                    return Some(Ok(StreamReply { number: self.last, content, ..StreamReply::default() }));
                 }
                 request = request => match request.map(|request| request.and_then(|request| self.begin(request))) {
                     Some(Ok(None)) => {}
@@ -381,7 +409,7 @@ fn reply(number: u64, outcome: Result<Reply, Status>) -> StreamReply {
             details: status.details().to_vec(),
         }),
     };
-    StreamReply { number, content: Some(content) }
+    StreamReply { number, content: Some(content), ..StreamReply::default() }
 }
 
 #[cfg(test)]

@@ -2,10 +2,14 @@
 //! `transport` (the interface) → `connections` (gRPC), with a `message_stream` for frequent messages → `peers` (calls) →
 //! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
-//! `snapshot_sender` and `snapshot_delegation` send snapshots.
+//! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
+//! `append_order` keeps it in order at the receiver.
 
 mod acknowledgements;
 mod announcement;
+mod append_limits;
+mod append_order;
+mod append_pipeline;
 mod connections;
 mod envelope;
 mod foreign_calls;
@@ -24,9 +28,10 @@ pub use connections::Connections;
 pub use envelope::NodeRemoval;
 pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PeerIdentity, PromoteRequest, Rejection};
 pub use inbound::PeerServer;
+pub use message_stream::{MessageStream, RequestQueue};
 pub(super) use outbound::Network;
 pub(super) use peers::{Peers, RoundTrips, forwarding};
 pub(super) use routes::Route;
 pub(super) use snapshot_delegation::ActiveDelegations;
 pub(super) use snapshot_sender::send_snapshot;
-pub use transport::{CallError, Rpc, Transport};
+pub use transport::{CallError, OrderedStream, Rpc, Transport};

@@ -19,7 +19,7 @@ use super::announcement::Announcement;
 use super::envelope::{MessageKind, PeerIdentity};
 use super::foreign_calls::ForeignCalls;
 use super::routes::Routes;
-use super::transport::{CallError, Rpc, Transport};
+use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::FeatureLevel;
 use crate::codec::RECORD_BYTES;
 use crate::disk::MemberDisks;
@@ -44,6 +44,12 @@ struct Failing {
 /// The span for a message to `to` on behalf of a request; none if that is not traced.
 pub(crate) fn forwarding(kind: MessageKind, to: u64) -> Span {
     part_of_trace!("forward", otel.kind = "client", quorate.message = ?kind, quorate.to = to)
+}
+
+/// Returns after `timeout`, with the reason why a call is given up.
+async fn late(timeout: Duration) -> String {
+    tokio::time::sleep(timeout).await;
+    format!("no reply within {timeout:?}")
 }
 
 /// The connections of this node to all others.
@@ -155,6 +161,11 @@ impl Peers {
         self.heard.lock().clone()
     }
 
+    /// How long ago the last message was sent that a member has answered.
+    pub(crate) fn silence(&self, node_id: u64) -> Option<Duration> {
+        self.heard.lock().get(&node_id).map(|(asked, _)| monotonic().saturating_duration_since(*asked))
+    }
+
     /// Whether the program of a member supports `level`; `None` if it has not answered yet.
     pub(crate) fn supports(&self, node_id: u64, level: FeatureLevel) -> Option<bool> {
         self.heard.lock().get(&node_id).map(|(_, said)| said.levels.highest >= level)
@@ -211,7 +222,7 @@ impl Peers {
     }
 
     /// The recent round-trip time of this member.
-    pub(super) fn round_trip(&self, node_id: u64) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, node_id: u64) -> Option<Duration> {
         self.measured.lock().get(&node_id)?.round_trip()
     }
 
@@ -277,23 +288,48 @@ impl Peers {
         let span = if kind.is_for_a_request() { forwarding(kind, to) } else { Span::none() };
         let envelope = Envelope { traceparent: traceparent(&span), ..self.envelope(to, kind, payload) };
         let asked = monotonic();
-        let late = async {
-            tokio::time::sleep(timeout).await;
-            format!("no reply within {timeout:?}")
-        };
-        let call = self.until(kind, address, late, self.transport.call(rpc, address, envelope));
+        let call = self.until(kind, address, late(timeout), self.transport.call(rpc, address, envelope));
         let reply = call.instrument(span).await.inspect_err(|error| {
             // It went back to an earlier version, and is asked in the earlier way from now on.
             if kind == MessageKind::ReportVote && matches!(error, CallError::NotUnderstood { .. }) {
                 self.heard.lock().remove(&to);
             }
         })?;
+        Ok(self.record_reply(to, asked, reply))
+    }
+
+    /// The stream on which appends to member `to` may overlap.
+    pub(super) fn ordered_stream(&self, address: &str, to: u64) -> Option<Arc<dyn OrderedStream>> {
+        self.transport.ordered_stream(&self.routes.resolve(to, address))
+    }
+
+    /// As [`Peers::call`] for an append, which is on `stream` when this returns. The time limit begins when the reply is
+    /// awaited.
+    pub(super) fn append_on(
+        &self,
+        stream: &dyn OrderedStream,
+        to: u64,
+        payload: Vec<u8>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Vec<u8>, CallError>> + use<'_> {
+        let kind = MessageKind::Append;
+        let address = stream.address().to_owned();
+        let asked = monotonic();
+        let sent = self.may_send(kind, &address).map(|()| stream.enqueue(self.envelope(to, kind, payload)));
+        async move {
+            let reply = self.until(kind, &address, late(timeout), sent?).await?;
+            Ok(self.record_reply(to, asked, reply))
+        }
+    }
+
+    /// Records what the reply of `to` to a message sent at `asked` says about that node, and returns its payload.
+    fn record_reply(&self, to: u64, asked: Instant, reply: Reply) -> Vec<u8> {
         self.record_process(to, &reply);
         self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
         self.disks.record(to, reply.announcement.as_ref().is_some_and(|said| said.below_reserve));
         self.clocks.note_jump(reply.announcement.as_ref());
         self.clocks.record_answer(to, asked, reply.announcement.map_or(0, |said| said.clock_ms));
-        Ok(reply.payload)
+        reply.payload
     }
 
     /// Asks the member at `address` for its status. The caller handles failures; they are not logged.

@@ -2,6 +2,8 @@
 //!
 //! Nodes implement it with gRPC; a simulation uses a network that delays, loses and cuts messages.
 
+use std::sync::Arc;
+
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
@@ -130,6 +132,24 @@ pub trait Transport: Send + Sync + 'static {
     fn interrupted(&self, _address: &str) -> BoxFuture<'_, ()> {
         std::future::pending().boxed()
     }
+
+    /// The stream that carries [`Rpc::Raft`] to `address` now, if one is open, and the node has said on it that it keeps the
+    /// order of appends.
+    fn ordered_stream(&self, _address: &str) -> Option<Arc<dyn OrderedStream>> {
+        None
+    }
+}
+
+/// One open stream whose appends enter Raft at the other node in the order in which they were sent.
+pub trait OrderedStream: Send + Sync {
+    /// Tells it from every other stream on which a message waits for its reply.
+    fn id(&self) -> usize;
+
+    /// The address of the other node.
+    fn address(&self) -> &str;
+
+    /// Puts `envelope` behind the earlier messages before it returns; never on another stream. The future waits for the reply.
+    fn enqueue(&self, envelope: Envelope) -> BoxFuture<'static, Result<Reply, CallError>>;
 }
 
 #[cfg(test)]

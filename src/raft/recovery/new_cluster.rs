@@ -14,7 +14,7 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::TimeGap;
-use crate::apply::{AppliedState, ClusterSettings};
+use crate::apply::{AppliedState, ClusterSettings, HolderTable};
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{StoredMembership, Vote};
 use crate::replica_error::ReplicaError;
@@ -76,6 +76,11 @@ pub(super) async fn found<S: StateStore>(
     if level >= FeatureLevel::PROVENANCE {
         TimeGap { after: applied.cluster_time.max(taken.unwrap_or_default()), before: wall_clock() }
             .record(&mut batch)?;
+    }
+    // The regions stay, as the home region does. Holders are processes of the old cluster, which no write here concerns.
+    let table = HolderTable::read(state)?;
+    if !table.holders.is_empty() {
+        HolderTable { holders: BTreeMap::new(), ..table }.write(&mut batch)?;
     }
     if let Some(TrailHead { newest, .. }) = TrailHead::read(state)? {
         let NewCluster { kind, from, .. } = *founding;

@@ -11,7 +11,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership as Members};
-use quorate_core::model::{Revision, TimestampMs};
+use quorate_core::model::{Locality, PlaceName, Revision, TimestampMs};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreOptions};
 
 use super::*;
@@ -21,8 +21,8 @@ use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::replica::{log_dir, state_dir};
 use crate::testing::quick_replica;
 use crate::{
-    Announcement, Command, CommandBody, Connections, NodeAddress, NodeIdentity, Replica, ReplicaOptions,
-    SupportedLevels,
+    Announcement, ChangeReadLeases, Command, CommandBody, Connections, FeatureLevel, HolderTable, NodeAddress,
+    NodeIdentity, RaiseLevel, Replica, ReplicaOptions, SupportedLevels,
 };
 
 const OLD: NodeIdentity = NodeIdentity { lineage: 0xa, node_id: 3 };
@@ -94,6 +94,29 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
     // The old data is unchanged: entries that may never have been committed were not applied to it.
     assert_eq!(state_in(dir.path()).last, Some(log_id(4, 5)));
     assert_ne!(founded.chain, state_in(dir.path()).chain);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
+    let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let far = PlaceName::new("far").unwrap();
+    let bodies = [
+        RaiseLevel { to: FeatureLevel::LOCAL_READS, members: [1, 2, 3].into() }.into(),
+        CommandBody::PlaceNode { node_id: 2, locality: Locality { region: Some(far.clone()), zone: None } },
+        ChangeReadLeases::SetRegions { regions: [far.clone()].into() }.into(),
+        ChangeReadLeases::Register { instance: 7, node_id: 2, process: 8 }.into(),
+    ];
+    let mut log = entries(4, 0);
+    log.extend((1..).zip(bodies).map(|(index, body)| {
+        let payload = EntryPayload::Normal(Command::new(u128::from(index), TimestampMs(index), Arc::new(body)));
+        Entry { log_id: log_id(4, index), payload }
+    }));
+    node(dir.path(), &log, log.len()).await;
+    survivor(dir.path()).await.unwrap().found(NEW, into.path()).await.unwrap();
+    let table =
+        |dir: &Path| HolderTable::read(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap();
+    assert_eq!(table(dir.path()).holders.len(), 1);
+    assert_eq!(table(into.path()), HolderTable { regions: [far].into(), holders: BTreeMap::new() });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,6 +17,7 @@ use prometheus_client::registry::{Registry, Unit};
 use quorate_audit::{AuditMetrics, TrailMetrics};
 use quorate_core::model::StoreUlid;
 
+use super::local_read_metrics::LocalReadMetrics;
 use super::process;
 use super::stall_metrics::StallMetrics;
 
@@ -151,6 +152,8 @@ pub struct Metrics {
     pub shadow_differences: ShadowDifferences,
     /// Enforcement points.
     pub points: PointMetrics,
+    /// Read leases, and the waits for their holders.
+    pub local_reads: LocalReadMetrics,
     /// Rows of sources.
     pub sources: SourceMetrics,
     /// Evaluations that were refused because too many waited.
@@ -244,7 +247,7 @@ pub struct Metrics {
 pub static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::new);
 
 /// From 100 µs to some 13 s.
-fn latency() -> Histogram {
+pub(super) fn latency() -> Histogram {
     Histogram::new(exponential_buckets(0.0001, 2.0, 18))
 }
 
@@ -261,6 +264,7 @@ impl Metrics {
             shadow_checks: Family::default(),
             shadow_differences: ShadowDifferences::default(),
             points: PointMetrics::default(),
+            local_reads: LocalReadMetrics::default(),
             sources: SourceMetrics::default(),
             evaluations_refused: Counter::default(),
             evaluations_shed: Counter::default(),
@@ -327,6 +331,7 @@ impl Metrics {
         r.register("evaluations_shed", shed, self.evaluations_shed.clone());
         r.register("evaluations", "Evaluations that run or wait", self.evaluations.clone());
         self.points.register(r);
+        self.local_reads.register(r);
         self.sources.register(r);
         self.stalls.register(r);
         self.register_shadows();
@@ -668,6 +673,7 @@ mod tests {
         drop(METRICS.locality.get_or_create(&LocalityLabels { region, zone }));
         drop(METRICS.position.get_or_create(&PositionLabels { position: "log" }));
         drop(METRICS.member_lag.get_or_create(&MemberLabels { member: 1 }));
+        drop(METRICS.local_reads.holder_lag.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.member_lateness.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.certificate_not_after.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));

@@ -3,6 +3,7 @@
 //! A leaf: must not know the logged and counted operations.
 
 mod last_hour;
+mod local_read_metrics;
 mod log_fields;
 mod log_output;
 mod log_queue;
@@ -15,6 +16,7 @@ mod traces;
 mod warnings;
 
 pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency};
+pub use local_read_metrics::LocalReadMetrics;
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use metrics::{
     CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, IngestLabels,

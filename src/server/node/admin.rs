@@ -1,5 +1,6 @@
 //! What a node offers its operator: create a cluster, join one, report the status, write a snapshot.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,8 +15,8 @@ use quorate_raft::{
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, Warning, WarningKind};
 use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress,
-    JoinStage, MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken,
-    TimeRepairPlan, Work,
+    JoinStage, LocalReadStatus, MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState,
+    SnapshotTaken, TimeRepairPlan, Work,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -149,6 +150,10 @@ impl ClusterAdmin for Admin {
 
     fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
         async move { self.replica()?.set_home_region(region, deadline).await }.boxed()
+    }
+
+    fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+        async move { self.replica()?.set_local_reads(regions, deadline).await }.boxed()
     }
 
     fn confirm_time(&self) -> BoxFuture<'_, Result<ClockSurvey, Error>> {
@@ -418,6 +423,24 @@ fn work() -> Work {
     Work { checks: METRICS.checks.get(), writes: METRICS.writes.get(), leader_changes: METRICS.leader_changes.get() }
 }
 
+fn local_reads(status: quorate_raft::LocalReadStatus) -> Option<LocalReadStatus> {
+    let is_on = !status.regions.is_empty() || !status.holders.is_empty();
+    let mut awaited = BTreeMap::new();
+    for (node_id, progress) in status.holders.iter().filter_map(|holder| Some((holder.node_id, holder.progress?))) {
+        // After a crash, a node is listed with two processes. The earlier one comes first, and holds writes up.
+        awaited.entry(node_id).or_insert(progress.applied);
+    }
+    is_on.then(|| LocalReadStatus {
+        regions: status.regions,
+        lease: status.lease_left,
+        lease_missing: status.lease_missing,
+        stable: status.stable,
+        reads_by_lease: METRICS.local_reads.by_lease.get(),
+        reads_by_read_index: METRICS.local_reads.by_read_index.get(),
+        awaited,
+    })
+}
+
 fn cluster_status(status: ReplicaStatus, state_age: Option<Duration>) -> ClusterStatus {
     let members = status.members.into_iter().map(|member| MemberStatus {
         node_id: member.node_id,
@@ -458,6 +481,7 @@ fn cluster_status(status: ReplicaStatus, state_age: Option<Duration>) -> Cluster
         feature_level: Some(status.settings.level),
         highest_level: status.supported.highest,
         home_region: status.settings.home_region.clone(),
+        local_reads: local_reads(status.local_reads),
         confirmed: status.confirmed,
         warnings: status.warnings,
         last_hour: Vec::new(),

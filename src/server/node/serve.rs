@@ -138,6 +138,10 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         let fault = fault.as_ref().map(ToString::to_string);
         audit.stop(fault.as_deref()).await;
     }
+    // While appends still arrive: from then on, a holder of a read lease would hold up all writes.
+    if let MembershipState::Member(member) = node.membership_state() {
+        member.replica.read_leases().resign().await;
+    }
     stop_peers.cancel();
     let peers_ended = tokio::time::timeout(PEER_SHUTDOWN_TIMEOUT, peer_server).await.unwrap_or(Ok(Ok(())));
     if let MembershipState::Member(member) = node.membership_state()

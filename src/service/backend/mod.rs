@@ -1,7 +1,7 @@
 //! What all services share: the node's views, log and changes, the compiled schemas, and the evaluation pool.
 //!
-//! A service reads through a [`ReadContext`] (`read_context`, `past`, `question_state`), and writes by proposing a
-//! command (`authors`, `disk_reserve`, `idempotency`). Must not know any service.
+//! A service reads through a [`ReadContext`] (`read_context`, `past`, `question_state`, `stability`), and writes by
+//! proposing a command (`authors`, `disk_reserve`, `idempotency`). Must not know any service.
 
 mod authors;
 mod disk_reserve;
@@ -9,6 +9,7 @@ mod idempotency;
 mod past;
 mod question_state;
 mod read_context;
+mod stability;
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ pub use quorate_raft::with_author;
 use quorate_raft::{Applied, CommandBody, EnforcementPoints, FeatureLevel, Propose};
 use quorate_runtime::telemetry::METRICS;
 pub(crate) use read_context::{ReadContext, SchemaChoice};
+pub(crate) use stability::{PendingCheck, ReadPath, unknown_outcome};
 use tokio_util::sync::CancellationToken;
 
 use crate::Call;

@@ -10,7 +10,7 @@ use quorate_raft::FeatureLevel;
 use quorate_runtime::request_attributes::with_decisions;
 use quorate_storage::store::Overlay;
 
-use super::{Backend, ReadContext};
+use super::{Backend, ReadContext, ReadPath};
 use crate::{Call, Consistency};
 
 /// The state that a question about permissions is asked in.
@@ -35,8 +35,9 @@ impl Backend {
         call: Call,
         QuestionState { consistency, contextual }: QuestionState<'_>,
         types: AnswerTypes<'_>,
+        path: ReadPath<'_>,
     ) -> Result<ReadContext, Error> {
-        let read_context = self.read_context_about(call, consistency, types).await?;
+        let read_context = self.read_context_about(call, consistency, types, path).await?;
         let read_context = self.with_later_suspensions(call, read_context).await?;
         self.with_contextual(call, read_context, contextual).await
     }

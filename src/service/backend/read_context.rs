@@ -17,7 +17,7 @@ use quorate_runtime::mutants::Mutant;
 use quorate_runtime::request_attributes::{note_consistency, note_view};
 use quorate_storage::store::ReadView;
 
-use super::Backend;
+use super::{Backend, ReadPath};
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::schema_cache::{ReadySchema, SchemaCache};
 use crate::{Call, Consistency};
@@ -179,12 +179,21 @@ impl ReadContext {
 }
 
 impl Backend {
-    /// A read context that meets `requirement`, and the staleness bound of the request.
+    /// A read context that meets `requirement`, and the staleness bound of the request. It trusts no read lease.
     pub(crate) async fn read_context(&self, call: Call, requirement: Requirement) -> Result<ReadContext, Error> {
+        self.unraised_read_context(call, requirement, ReadPath::Leader).await
+    }
+
+    async fn unraised_read_context(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        path: ReadPath<'_>,
+    ) -> Result<ReadContext, Error> {
         let views = self.views()?;
         let beside = call.staleness.requirement()?;
         let requirements = ViewRequirements::unraised(requirement, beside, views.ceiling());
-        let view = self.view(call, &requirements).await?;
+        let view = self.view(call, &requirements, path).await?;
         self.with_version(call, requirement, view, None).await
     }
 
@@ -194,7 +203,7 @@ impl Backend {
         call: Call,
         consistency: &Consistency,
     ) -> Result<ReadContext, Error> {
-        self.read_context(call, self.requirement(call, consistency).await?).await
+        self.unraised_read_context(call, self.requirement(call, consistency).await?, ReadPath::Local).await
     }
 
     /// A read context as fresh as the client asks for, and as the floors of the objects that the answer is about
@@ -204,6 +213,7 @@ impl Backend {
         call: Call,
         consistency: &Consistency,
         scope: AnswerTypes<'_>,
+        path: ReadPath<'_>,
     ) -> Result<ReadContext, Error> {
         if call.past.is_declared {
             return Box::pin(self.read_context_as_asked(call, consistency)).await;
@@ -214,8 +224,8 @@ impl Backend {
         let mut floors = views.floors(call.store);
         for _ in 0..ATTEMPTS {
             let requirements = ViewRequirements::raised(&floors, &scope, requirement, beside, views.ceiling())?;
-            let view =
-                self.view(call, &requirements).await.map_err(|error| explain(error, requirements.raised.as_ref()))?;
+            let view = self.view(call, &requirements, path).await;
+            let view = view.map_err(|error| explain(error, requirements.raised.as_ref()))?;
             let now = views.floors(call.store);
             let is_met = now.version == floors.version
                 || ViewRequirements::raised(&now, &scope, requirement, beside, views.ceiling())?.steps
@@ -240,7 +250,7 @@ impl Backend {
         scope: AnswerTypes<'_>,
     ) -> Result<(ReadContext, Option<StreamPosition>), Error> {
         let Some(token) = cursor else {
-            return Ok((self.read_context_about(call, consistency, scope).await?, None));
+            return Ok((self.read_context_about(call, consistency, scope, ReadPath::Local).await?, None));
         };
         let cursor = Cursor::decode(token)?;
         cursor.belongs(self.lineage()?, digest)?;
@@ -271,7 +281,7 @@ impl Backend {
         view: Arc<dyn ReadView>,
         raised: Option<RaisedFloor>,
     ) -> Result<ReadContext, Error> {
-        match self.read_context_from_view(call, view, raised.clone()) {
+        let read_context = match self.read_context_from_view(call, view, raised.clone()) {
             Err(error)
                 if error.code == ErrorCode::UnknownSchemaVersion
                     && !matches!(requirement, Requirement::AtExactSnapshot(_) | Requirement::FullyConsistent) =>
@@ -285,7 +295,12 @@ impl Backend {
                 is_exact: matches!(requirement, Requirement::AtExactSnapshot(_)),
                 ..read_context
             }),
+        };
+        // The deletion may be newer than the view.
+        if read_context.as_ref().is_err_and(|error| error.code == ErrorCode::StoreGone) {
+            self.await_stable_state(call.deadline).await?;
         }
+        read_context
     }
 
     fn read_context_from_view(
@@ -317,12 +332,16 @@ impl Backend {
     }
 
     /// A view that satisfies all of `requirements`.
-    async fn view(&self, call: Call, requirements: &ViewRequirements) -> Result<Arc<dyn ReadView>, Error> {
-        let views = self.views()?;
+    async fn view(
+        &self,
+        call: Call,
+        requirements: &ViewRequirements,
+        path: ReadPath<'_>,
+    ) -> Result<Arc<dyn ReadView>, Error> {
         note_consistency(strictest(&requirements.steps));
         let mut view = None;
         for step in &requirements.steps {
-            view = Some(views.view(call.store, *step, call.deadline).await?);
+            view = Some(self.view_by(call, *step, path).await?);
         }
         let view = view.expect("there is at least one step");
         note_view(view.revision().index());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie, ZookieOrigin};
+use quorate_consistency::{Requirement, Zookie, ZookieOrigin, await_stable};
 use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -22,7 +22,7 @@ use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
 use super::session::require_points;
 use crate::Call;
-use crate::backend::proposal_result;
+use crate::backend::{proposal_result, unknown_outcome};
 use crate::consistency::lost;
 
 /// The most that a call without a deadline waits beyond the time limit of requests, for a node that does not respond.
@@ -113,7 +113,16 @@ impl EnforcementService {
                 Some(_) => call.deadline,
                 None => call.deadline + EnforcementPoints::max_node_wait(views.ceiling()).min(MAX_EXTRA_WAIT),
             };
-            let enforcement = points.enforced_with_nodes(store, at, views.ceiling(), deadline).await;
+            let mut enforcement = points.enforced_with_nodes(store, at, views.ceiling(), deadline).await;
+            // A silent node may answer under its read lease for longer than its ceiling.
+            if enforcement.enforced
+                && let Err(error) = await_stable(&**views, at, deadline).await
+            {
+                if !is_poll {
+                    return Err(unknown_outcome(error));
+                }
+                enforcement.enforced = false;
+            }
             if is_poll && !enforcement.enforced {
                 return Ok(enforcement);
             }
@@ -133,6 +142,7 @@ impl EnforcementService {
                 return Ok(PointList { points: Vec::new(), index, modes: Arc::default() });
             };
             let table = points.table();
+            self.backend.await_stable_state(call.deadline).await?;
             let modes = table.modes(call.store).cloned().unwrap_or_default();
             let registered: Vec<_> = table.of(call.store).collect();
             if registered.is_empty() {
@@ -188,6 +198,7 @@ impl EnforcementService {
                 .points()
                 .filter(|points| points.table().of(call.store).any(|(known, _)| known == instance));
             let Some(points) = points else {
+                self.backend.await_stable_state(call.deadline).await?;
                 let message =
                     format!("there is no enforcement point {instance:016x} in this store; see `quorate edge status`");
                 return Err(Error::new(ErrorCode::InvalidArgument, message));

@@ -8,6 +8,7 @@ use quorate_core::model::{Error, ErrorCode, ObjectRef, TupleFilter};
 use quorate_core::store::DeletedTuples;
 
 use super::{HistoryService, LoggedTuple};
+use crate::backend::ReadPath;
 use crate::tuples::scope;
 use crate::{Call, Consistency};
 
@@ -40,7 +41,8 @@ impl HistoryService {
                 return Err(Error::new(ErrorCode::InvalidFilter, MESSAGE));
             };
             let resource = ObjectRef { object_type, object_id };
-            let read_context = self.backend.read_context_about(call, &consistency, scope(&filter)).await?;
+            let read_context =
+                self.backend.read_context_about(call, &consistency, scope(&filter), ReadPath::Local).await?;
             let read = move || -> Result<DeletionLog, Error> {
                 let metadata = read_context.view.metadata();
                 let DeletedTuples { mut rows, is_truncated } = metadata.deleted_tuples(&resource, MAX_VERSIONS)?;

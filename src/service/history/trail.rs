@@ -47,7 +47,9 @@ impl HistoryService {
                 let lines = page(|changes| reader.read(changes), limit.min(MAX_CHANGES))?;
                 Ok(TrailPage { lineage, newest: head.newest, newest_time: head.newest_time, known_after, lines })
             };
-            self.backend.pool.evaluate(call.deadline, read).await
+            let page = self.backend.pool.evaluate(call.deadline, read).await?;
+            self.backend.await_stable_state(call.deadline).await?;
+            Ok(page)
         })
     }
 }

@@ -154,7 +154,12 @@ impl HistoryService {
                 let views = Arc::clone(self.backend.views()?);
                 let plan =
                     move || UndoPlanner::new(&read_context, &before, range, views.key_values())?.plan(&*changes, from);
-                let (answer, undo) = self.backend.pool.run(call.deadline, plan).await?;
+                let planned = self.backend.pool.run(call.deadline, plan).await;
+                // The plan also rests on the latest traces and sources, and no proposal follows that would wait for them.
+                if request.dry_run || !matches!(planned, Ok((_, Some(_)))) {
+                    self.backend.await_stable_state(call.deadline).await?;
+                }
+                let (answer, undo) = planned?;
                 let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
                 let ProposalResult { revision, outcome, .. } =
                     proposal_result::<UndoTuples>(self.backend.propose(call, undo).await?)?;

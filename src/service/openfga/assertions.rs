@@ -48,7 +48,10 @@ impl OpenfgaService {
         Box::pin(async move {
             let model_context = self.model_context_at(call, Requirement::FullyConsistent, Some(model)).await?;
             let view = model_context.read_context.view;
-            Ok(self.backend.pool.run(call.deadline, move || Ok(view.metadata().models().assertions(model)?)).await?)
+            let read = move || Ok(view.metadata().models().assertions(model)?);
+            let assertions = self.backend.pool.run(call.deadline, read).await?;
+            self.backend.await_stable_state(call.deadline).await?;
+            Ok(assertions)
         })
     }
 }

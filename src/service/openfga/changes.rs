@@ -133,6 +133,9 @@ impl OpenfgaService {
             };
             let next_batch = move |cancel_token: &CancelToken| log.next_batch(from, &read_context, cancel_token);
             let reported = self.backend.pool.evaluate(call.deadline, next_batch).await.map_err(expired)?;
+            if state == Requirement::FullyConsistent {
+                self.backend.await_stable_state(call.deadline).await?;
+            }
             let (items, through, after) = reported.map_err(|until| OpenfgaError::StartExpired { until })?;
             let next = Cursor { lineage, revision: through, digest, after };
             Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })

@@ -11,6 +11,7 @@ use quorate_runtime::telemetry::METRICS;
 use super::error::NOT_EVALUATED;
 use super::model_context::ModelContext;
 use super::{CheckQuery, ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
+use crate::backend::{PendingCheck, ReadPath};
 use crate::check::decision_log;
 use crate::evaluation::EvaluationContext;
 use crate::{Call, Consistency, Explain, ItemAnswer};
@@ -30,18 +31,30 @@ impl OpenfgaService {
         key: TupleKey,
     ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
         Box::pin(async move {
-            let QueryOptions { model, consistency, contextual, context } = options;
-            let model_context =
-                self.model_context(call, &consistency, AnswerTypes::Type(&key.resource.object_type), model).await?;
-            let is_in = |rollout: &Rollout| rollout.covers_check(&key.resource, &key.subject.object);
-            let model_context = self.rolled_out(call, model_context, is_in).await?;
-            validation::question(model_context.ready.schema(), &key)?;
-            let model_context = model_context.with(contextual)?;
-            let item = item(CheckQuery { key, contextual: Vec::new(), context });
-            let ModelContext { read_context, model, .. } = model_context;
-            let answer = self.checks.check_from(call, read_context, item.clone(), Explain::No).await?;
-            Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
+            let pending = PendingCheck::default();
+            let answer = self.check_by(call, options, key, ReadPath::Check(&pending)).await;
+            self.backend.when_stable(call, pending, answer).await
         })
+    }
+
+    async fn check_by(
+        &self,
+        call: Call,
+        options: QueryOptions,
+        key: TupleKey,
+        path: ReadPath<'_>,
+    ) -> Result<ModelAnswer<bool>, OpenfgaError> {
+        let QueryOptions { model, consistency, contextual, context } = options;
+        let scope = AnswerTypes::Type(&key.resource.object_type);
+        let model_context = self.model_context(call, &consistency, scope, model, path).await?;
+        let is_in = |rollout: &Rollout| rollout.covers_check(&key.resource, &key.subject.object);
+        let model_context = self.rolled_out(call, model_context, is_in).await?;
+        validation::question(model_context.ready.schema(), &key)?;
+        let model_context = model_context.with(contextual)?;
+        let item = item(CheckQuery { key, contextual: Vec::new(), context });
+        let ModelContext { read_context, model, .. } = model_context;
+        let answer = self.checks.check_from(call, read_context, item.clone(), Explain::No).await?;
+        Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
     }
 
     /// Answers many questions from one state, in their order. One that fails does not affect the others.
@@ -53,52 +66,64 @@ impl OpenfgaService {
         asked: Vec<CheckQuery>,
     ) -> BoxFuture<'_, Result<ModelAnswer<CheckResults>, OpenfgaError>> {
         Box::pin(async move {
-            let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
-            let scope = AnswerTypes::Types(types.into_iter().collect());
-            let model_context = self.model_context(call, &consistency, scope, model).await?;
-            let rolled_out = self.rolled_out(call, model_context.clone(), |_| true).await?;
-            let rollout = model_context
-                .read_context
-                .rollout()
-                .map(|(rollout, _)| rollout)
-                .filter(|_| rolled_out.by != model_context.by);
-            // Questions with the same contextual relationships and the same model share intermediate results.
-            let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
-            let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
-            for (place, mut asked) in asked.into_iter().enumerate() {
-                let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
-                let chosen = if is_in { &rolled_out } else { &model_context };
-                let fits = validation::question(chosen.ready.schema(), &asked.key);
-                let is_asked = fits.is_ok();
-                answers.push(fits.err().map(Err));
-                if is_asked {
-                    let contextual = std::mem::take(&mut asked.contextual);
-                    let is_it = |(with, of, _): &(Vec<Tuple>, bool, _)| *with == contextual && *of == is_in;
-                    let found = groups.iter().position(is_it).unwrap_or_else(|| {
-                        groups.push((contextual, is_in, Vec::new()));
-                        groups.len() - 1
-                    });
-                    groups[found].2.push((place, item(asked)));
-                }
-            }
-            let groups = groups.into_iter().map(|(contextual, is_in, items)| {
-                let model_context = if is_in { rolled_out.clone() } else { model_context.clone() }.with(contextual);
-                async move {
-                    let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
-                    let answers = match model_context {
-                        Ok(model_context) => self.check_group(call, model_context, items).await,
-                        Err(problem) => vec![Err(problem); places.len()],
-                    };
-                    places.into_iter().zip(answers)
-                }
-            });
-            for (place, answer) in join_all(groups).await.into_iter().flatten() {
-                answers[place] = Some(answer);
-            }
-            let answers =
-                answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
-            Ok(model_context.answer(answers.collect()))
+            let pending = PendingCheck::default();
+            let answer = self.check_many_by(call, model, consistency, asked, ReadPath::Check(&pending)).await;
+            self.backend.when_stable(call, pending, answer).await
         })
+    }
+
+    async fn check_many_by(
+        &self,
+        call: Call,
+        model: Option<ModelUlid>,
+        consistency: Consistency,
+        asked: Vec<CheckQuery>,
+        path: ReadPath<'_>,
+    ) -> Result<ModelAnswer<CheckResults>, OpenfgaError> {
+        let types: BTreeSet<&TypeName> = asked.iter().map(|asked| &asked.key.resource.object_type).collect();
+        let scope = AnswerTypes::Types(types.into_iter().collect());
+        let model_context = self.model_context(call, &consistency, scope, model, path).await?;
+        let rolled_out = self.rolled_out(call, model_context.clone(), |_| true).await?;
+        let rollout = model_context
+            .read_context
+            .rollout()
+            .map(|(rollout, _)| rollout)
+            .filter(|_| rolled_out.by != model_context.by);
+        // Questions with the same contextual relationships and the same model share intermediate results.
+        let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
+        let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
+        for (place, mut asked) in asked.into_iter().enumerate() {
+            let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
+            let chosen = if is_in { &rolled_out } else { &model_context };
+            let fits = validation::question(chosen.ready.schema(), &asked.key);
+            let is_asked = fits.is_ok();
+            answers.push(fits.err().map(Err));
+            if is_asked {
+                let contextual = std::mem::take(&mut asked.contextual);
+                let is_it = |(with, of, _): &(Vec<Tuple>, bool, _)| *with == contextual && *of == is_in;
+                let found = groups.iter().position(is_it).unwrap_or_else(|| {
+                    groups.push((contextual, is_in, Vec::new()));
+                    groups.len() - 1
+                });
+                groups[found].2.push((place, item(asked)));
+            }
+        }
+        let groups = groups.into_iter().map(|(contextual, is_in, items)| {
+            let model_context = if is_in { rolled_out.clone() } else { model_context.clone() }.with(contextual);
+            async move {
+                let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
+                let answers = match model_context {
+                    Ok(model_context) => self.check_group(call, model_context, items).await,
+                    Err(problem) => vec![Err(problem); places.len()],
+                };
+                places.into_iter().zip(answers)
+            }
+        });
+        for (place, answer) in join_all(groups).await.into_iter().flatten() {
+            answers[place] = Some(answer);
+        }
+        let answers = answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
+        Ok(model_context.answer(answers.collect()))
     }
 
     async fn check_group(

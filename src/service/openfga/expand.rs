@@ -11,7 +11,7 @@ use quorate_core::schema::{Member, Rewrite, Schema, TypeRestriction};
 
 use super::{ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
 use crate::Call;
-use crate::backend::ReadContext;
+use crate::backend::{ReadContext, ReadPath};
 
 /// Limit of users in one tree.
 const USERS: usize = 100_000;
@@ -60,8 +60,9 @@ impl OpenfgaService {
     ) -> BoxFuture<'_, Result<ModelAnswer<Tree>, OpenfgaError>> {
         Box::pin(async move {
             let QueryOptions { model, consistency, contextual, context: _ } = options;
-            let model_context =
-                self.model_context(call, &consistency, AnswerTypes::Type(&object.object_type), model).await?;
+            let model_context = self
+                .model_context(call, &consistency, AnswerTypes::Type(&object.object_type), model, ReadPath::Local)
+                .await?;
             let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&object)).await?;
             let fits = validation::object(model_context.ready.schema(), &object, &relation);
             fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;

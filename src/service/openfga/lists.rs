@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::model_context::ModelContext;
 use super::{ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
 use crate::Call;
+use crate::backend::ReadPath;
 use crate::lookup::BATCHES_AHEAD;
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::StreamSender;
@@ -127,7 +128,7 @@ impl OpenfgaService {
         options: &QueryOptions,
         about: &TypeName,
     ) -> Result<ModelContext, OpenfgaError> {
-        self.model_context(call, &options.consistency, AnswerTypes::Type(about), options.model).await
+        self.model_context(call, &options.consistency, AnswerTypes::Type(about), options.model, ReadPath::Local).await
     }
 }
 

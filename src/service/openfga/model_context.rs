@@ -8,7 +8,7 @@ use quorate_runtime::request_attributes::with_decisions;
 use quorate_storage::store::{Overlay, ReadView};
 
 use super::{ModelAnswer, OpenfgaError, OpenfgaService, validation};
-use crate::backend::{ReadContext, SchemaChoice};
+use crate::backend::{ReadContext, ReadPath, SchemaChoice};
 use crate::schema_cache::ReadySchema;
 use crate::{Call, Consistency};
 
@@ -61,8 +61,9 @@ impl OpenfgaService {
         consistency: &Consistency,
         scope: AnswerTypes<'_>,
         named: Option<ModelUlid>,
+        path: ReadPath<'_>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let read_context = self.backend.read_context_about(call, consistency, scope).await?;
+        let read_context = self.backend.read_context_about(call, consistency, scope, path).await?;
         let read_context = self.backend.with_later_suspensions(call, read_context).await?;
         let is_newest = matches!(consistency, Consistency::FullyConsistent | Consistency::AtExactSnapshot(_));
         self.under_model(call, read_context, is_newest, named).await

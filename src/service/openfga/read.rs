@@ -9,7 +9,7 @@ use quorate_core::model::{Error, ErrorCode, StoreId, TimestampMs, Tuple, TupleFi
 use quorate_storage::store::TupleRow;
 
 use super::{OpenfgaError, OpenfgaService, Page};
-use crate::backend::ReadContext;
+use crate::backend::{ReadContext, ReadPath};
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::request_digest::PagedRead;
 use crate::{Call, Consistency};
@@ -40,7 +40,7 @@ impl OpenfgaService {
             let (read_context, after) = match cursor.as_str() {
                 "" => {
                     let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
-                    (self.backend.read_context_about(call, &consistency, scope).await?, None)
+                    (self.backend.read_context_about(call, &consistency, scope, ReadPath::Local).await?, None)
                 }
                 token => {
                     let cursor = Cursor::decode(token)?;

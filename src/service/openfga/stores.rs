@@ -96,6 +96,7 @@ impl OpenfgaService {
             // This node may not know of a deletion yet.
             self.backend.views()?.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
             let found = self.stores.find_store(&StoreRef::Ulid(ulid), deadline).await?;
+            self.backend.await_stable_state(deadline).await?;
             if found.language == Language::Openfga { Ok(found.into()) } else { Err(OpenfgaError::StoreNotFound) }
         })
     }
@@ -125,7 +126,9 @@ impl OpenfgaService {
                 }
                 Err(Error::new(ErrorCode::DeadlineExceeded, "the deadline passed while the stores were listed"))
             };
-            Ok(self.backend.pool.evaluate(call.deadline, look).await?)
+            let page = self.backend.pool.evaluate(call.deadline, look).await?;
+            self.backend.await_stable_state(call.deadline).await?;
+            Ok(page)
         })
     }
 

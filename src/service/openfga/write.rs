@@ -89,8 +89,9 @@ impl OpenfgaService {
                 let result =
                     match (self.backend.propose_or_replay(call, request.as_ref(), precheck, change).await, problem) {
                         (Ok(result), _) => result,
-                        (Err(_), Some(problem)) => return Err(problem),
-                        (Err(error), None) => return Err(error.into()),
+                        // Without the latest state, it is unknown whether this repeats a write that took effect.
+                        (Err(error), Some(problem)) if error.code != ErrorCode::Unavailable => return Err(problem),
+                        (Err(error), _) => return Err(error.into()),
                     };
                 match result.outcome {
                     Ok(()) => {

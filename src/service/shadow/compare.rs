@@ -8,7 +8,7 @@ use quorate_core::engine::{self, Budget, CancelToken, CheckItem};
 use quorate_core::model::{Decision, Error, ErrorCode};
 
 use super::{DecisionChange, Difference, OtherSchema, ShadowService};
-use crate::backend::{ReadContext, SchemaChoice};
+use crate::backend::{ReadContext, ReadPath, SchemaChoice};
 use crate::evaluation::EvaluationContext;
 use crate::schema_cache::ReadySchema;
 use crate::tuples::validation::check_count;
@@ -46,7 +46,8 @@ impl ShadowService {
             let (name, other) = self.other_schema(call, other).await?;
             let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
             let scope = AnswerTypes::Types(types.into_iter().collect());
-            let read_context = self.backend.read_context_of_question(call, consistency.into(), scope).await?;
+            let read_context =
+                self.backend.read_context_of_question(call, consistency.into(), scope, ReadPath::Local).await?;
             let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: read_context.zookie };
             for (number, items) in items.chunks(AT_ONCE).enumerate() {
                 let read_context = read_context.clone();

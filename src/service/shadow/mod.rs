@@ -168,6 +168,7 @@ impl ShadowService {
     async fn running_shadow(&self, call: Call) -> Result<Option<ShadowSchema>, Error> {
         self.backend.read_context(call, Requirement::FullyConsistent).await?;
         let running = self.backend.views()?.shadow(call.store);
+        self.backend.await_stable_state(call.deadline).await?;
         Ok(running.map(|shadow| ShadowSchema {
             name: shadow.trial.name.clone(),
             share: shadow.trial.share,

@@ -7,6 +7,7 @@ use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, limits};
+use quorate_core::schema::Schema;
 use quorate_raft::{
     ChangeRefusal, FeatureLevel, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
 };
@@ -187,6 +188,14 @@ impl SourceService {
             return Ok((sent.changes.clone(), None));
         }
         let read_context = self.backend.read_context(call, requirement).await?;
+        // The threads of the pool give way to all others, so on a busy machine a source would fall behind there, with its
+        // revocations. Accepting rows costs less than this thread has spent on decoding them. All else is left to the pool.
+        if let Some(ready) = read_context.sole_cached_schema()
+            && let Some(revision) = read_context.validation_revision(ready.revision)
+            && sent.changes.iter().all(|change| is_accepted(ready.schema(), &change.state))
+        {
+            return Ok((sent.changes.clone(), Some(revision)));
+        }
         let sent = Arc::clone(sent);
         let validate = move || {
             let schemas = ActiveSchemas::from_read_context(&read_context)?;
@@ -274,6 +283,18 @@ impl SourceService {
             | SourceRefusal::WouldSweep { .. }
             | SourceRefusal::NoReconcile => Err(unexpected(&ingest.source, refusal)),
         }
+    }
+}
+
+/// Whether validation by `schema` certainly leaves a row as it was sent.
+fn is_accepted(schema: &Schema, state: &RowUpdate) -> bool {
+    match state {
+        RowUpdate::Gives(tuples) => tuples.iter().all(|tuple| schema.check_tuple(tuple).is_ok()),
+        RowUpdate::Gone | RowUpdate::Waits { .. } => true,
+        RowUpdate::Unaccepted { .. }
+        | RowUpdate::UnacceptedInPart { .. }
+        | RowUpdate::Fails { .. }
+        | RowUpdate::FailsInPart { .. } => false,
     }
 }
 

@@ -105,7 +105,11 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
         let find = move || Ok(quorate_raft::find_source(views.key_values(), call.store, &name)?);
-        self.backend.pool.run(call.deadline, find).await?.ok_or_else(|| unknown(source))
+        let found = self.backend.pool.run(call.deadline, find).await?;
+        if requirement == Requirement::FullyConsistent {
+            self.backend.await_stable_state(call.deadline).await?;
+        }
+        found.ok_or_else(|| unknown(source))
     }
 
     /// Makes a change to a source that no schema validates.
@@ -149,6 +153,7 @@ impl SourceService {
             let views = Arc::clone(self.backend.views()?);
             let list = move || Ok(quorate_raft::sources(views.key_values(), call.store)?);
             let mut found = self.backend.pool.run(call.deadline, list).await?;
+            self.backend.await_stable_state(call.deadline).await?;
             if let Some(only) = only {
                 found.retain(|(name, _)| *name == only);
                 if found.is_empty() {

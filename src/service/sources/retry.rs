@@ -52,6 +52,8 @@ impl SourceService {
                     && key.as_ref().is_none_or(|key| row.key() == key)
             };
             let tried = self.scan_unapplied(call, &state, within).await?;
+            // The rows may have been applied just now, and then nothing is proposed.
+            self.backend.await_stable_state(call.deadline).await?;
             let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
             let applied = tried.accepted.len() as u64;
             let handed_back = tried.failed.len() as u64;

@@ -62,7 +62,9 @@ impl SourceService {
                 };
                 Ok(RowPage { rows, more, position })
             };
-            self.backend.pool.run(call.deadline, read).await
+            let page = self.backend.pool.run(call.deadline, read).await?;
+            self.backend.await_stable_state(call.deadline).await?;
+            Ok(page)
         })
     }
 }

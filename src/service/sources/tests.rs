@@ -130,6 +130,22 @@ async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
 }
 
 #[tokio::test]
+async fn a_wait_ends_only_when_the_commit_is_stable() {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::INGESTION);
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let epoch = begun(&services).await;
+    node.hold_stable_index();
+    let request = rows(epoch, b"0", b"1", vec![row("a", 1, &["group:g#member@user:x"])]);
+    stored(services.sources.ingest(call(), request).await.expect("in order"));
+    let late = services.sources.wait_for_source(call(), wait(7)).await.expect_err("a holder of a read lease lacks it");
+    assert_eq!(late.code, ErrorCode::OutcomeUnknown);
+    *node.holder_responds.lock() = true;
+    let zookie = services.sources.wait_for_source(call(), wait(7)).await.expect("it is complete");
+    assert_eq!(Some(zookie.revision), *node.stable.lock());
+}
+
+#[tokio::test]
 async fn a_wait_includes_what_a_commit_took_away() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);

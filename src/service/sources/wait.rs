@@ -9,6 +9,7 @@ use quorate_core::model::{Error, ErrorCode, SourceName};
 
 use super::{Phase, ReconcileReason, SourceService, SourceState};
 use crate::Call;
+use crate::backend::unknown_outcome;
 
 /// A request to wait for a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,10 +58,11 @@ impl SourceService {
 
     /// A zookie for a source that lacks nothing.
     async fn has_all(&self, call: Call, state: &SourceState) -> Result<Zookie, Error> {
+        self.backend.await_stable_state(call.deadline).await.map_err(unknown_outcome)?;
         if state.round > 1 {
             // Rows may have been removed after the position was stored, and no record says when.
-            let newest = self.backend.read_context(call, Requirement::FullyConsistent).await?;
-            return Ok(newest.zookie);
+            let newest = self.backend.read_context(call, Requirement::FullyConsistent).await;
+            return Ok(newest.map_err(unknown_outcome)?.zookie);
         }
         self.backend.zookie(call.store, state.complete_to.1)
     }

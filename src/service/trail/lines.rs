@@ -9,8 +9,8 @@ use quorate_audit::{FilterSummary, NameSet, TRAIL_KIND, TrailEvent, TrailLine, r
 use quorate_consistency::Zookie;
 use quorate_core::model::{Author, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind};
 use quorate_raft::{
-    ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange, SchemaDigest,
-    SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
+    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange,
+    SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
 };
 use serde_json::{Value, json};
 
@@ -195,6 +195,9 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         }
         CommandBody::SetHomeRegion { region } => {
             (Cluster, json!({ "action": "home_region", "region": region.as_ref().map(text) }))
+        }
+        CommandBody::ChangeReadLeases(ChangeReadLeases::SetRegions { regions }) => {
+            (Cluster, json!({ "action": "local_reads", "regions": regions.iter().map(text).collect::<Vec<_>>() }))
         }
         CommandBody::RepairTime(repair) => {
             (Cluster, json!({ "action": "repair_time", "from": time_text(repair.from), "to": time_text(repair.to) }))

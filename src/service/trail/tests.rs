@@ -6,12 +6,12 @@ use std::sync::Arc;
 use quorate_audit::{TrailEvent, TrailLine};
 use quorate_consistency::{ChangeSource as _, ViewSource as _};
 use quorate_core::model::{
-    Author, CaveatUse, IdempotencyKey, ObjectRef, Revision, StoreId, SuspensionScope, SuspensionTerms, TimestampMs,
-    TupleUpdate, UpdateKind,
+    Author, CaveatUse, IdempotencyKey, ObjectRef, PlaceName, Revision, StoreId, SuspensionScope, SuspensionTerms,
+    TimestampMs, TupleUpdate, UpdateKind,
 };
 use quorate_raft::{
-    AuthoredChange, ChangeSuspensions, CommandBody, FeatureLevel, KeyedRequest, Outcome, Refusal, SuspensionChange,
-    WriteTuples,
+    AuthoredChange, ChangeReadLeases, ChangeSuspensions, CommandBody, FeatureLevel, KeyedRequest, Outcome, Refusal,
+    SuspensionChange, WriteTuples,
 };
 
 use super::TrailReader;
@@ -123,6 +123,18 @@ fn what_is_older_than_the_level_or_than_history_is_a_gap() {
     };
     assert_eq!(after(&whole[1]), [(Gap, 5, 6), (Write, 6, 9)]);
     assert_eq!(after(&whole[2]), [(Write, 6, 9)], "history that had no change leaves no gap");
+}
+
+#[test]
+fn the_regions_with_local_reads_have_a_line_and_their_holders_none() {
+    let node = node_at(FeatureLevel::LOCAL_READS);
+    let regions = ["south", "east"].map(|name| PlaceName::new(name).expect("valid")).into();
+    node.apply(ChangeReadLeases::SetRegions { regions }.into());
+    assert_eq!(node.apply(ChangeReadLeases::Release { instance: 7 }.into()).outcome, Outcome::Done);
+    let lines = rest(reader(&node));
+    assert_eq!(places(&lines[2..]), [(TrailEvent::Cluster, 2, 3)]);
+    let details = serde_json::json!(lines[2].details);
+    assert_eq!(details, serde_json::json!({ "action": "local_reads", "regions": ["east", "south"] }));
 }
 
 #[test]

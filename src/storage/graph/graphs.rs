@@ -226,6 +226,10 @@ impl CommitObserver for Graphs {
                     writer.delete(at, key);
                     Ok(())
                 }
+                StoreChange::DeleteAll(keys) => {
+                    writer.delete_all(at, keys);
+                    Ok(())
+                }
                 StoreChange::DeleteStore => {
                     self.drop_graph(&mut maintained, store);
                     self.show(store, None);

@@ -104,7 +104,8 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
                 UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
                     batch.put(id, at, &tuple).unwrap()
                 }
-                UpdateKind::Delete => batch.delete(id, at, &tuple.key).unwrap(),
+                UpdateKind::Delete if at.index().is_multiple_of(2) => batch.delete(id, at, &tuple.key).unwrap(),
+                UpdateKind::Delete => batch.delete_all(id, at, vec![tuple.key.clone()]).unwrap(),
             }
             updates.push(TupleUpdate { kind, tuple });
         }

@@ -11,12 +11,21 @@ pub struct Floors {
 
 impl Floors {
     pub fn of(history: &[Op]) -> Self {
+        Self::of_some(history.iter())
+    }
+
+    /// The same from writes alone.
+    pub fn of_writes(history: &[Op]) -> Self {
+        Self::of_some(history.iter().filter(|op| matches!(op.did, OperationResult::Change { .. })))
+    }
+
+    fn of_some<'a>(history: impl Iterator<Item = &'a Op>) -> Self {
         let known = |op: &Op| match &op.did {
             OperationResult::Change { outcome: Ok(acknowledged), .. } => Some(acknowledged.index),
             OperationResult::Check { mode: Mode::Full, found: Ok((index, _)), .. } => Some(*index),
             OperationResult::Change { .. } | OperationResult::Check { .. } => None,
         };
-        let ended = history.iter().filter_map(|op| Some((op.seen.ended, known(op)?)));
+        let ended = history.filter_map(|op| Some((op.seen.ended, known(op)?)));
         let mut ended: Vec<_> = ended.collect();
         ended.sort_unstable();
         let mut highest = 0;

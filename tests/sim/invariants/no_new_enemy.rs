@@ -4,6 +4,7 @@
 //! | mode | the index named |
 //! |---|---|
 //! | fully consistent | at least that of every write and every fully consistent answer that had ended when it began |
+//! | the same, on a node with a read lease | at least that of every such write; `linearizable_answers.rs` has the rest |
 //! | at least as fresh | at least the token's |
 //! | exact | the token's |
 //!
@@ -15,10 +16,12 @@ use crate::model::Model;
 
 pub fn broken(history: &[Op], model: &Model) -> Vec<String> {
     let floors = Floors::of(history);
+    let writes = Floors::of_writes(history);
     let mut broken = Vec::new();
     for op in history {
         let OperationResult::Check { mode, question, found: Ok((index, verdict)) } = &op.did else { continue };
         let least = match mode {
+            Mode::Full if op.seen.had_lease => writes.before(op.seen.begun.number),
             Mode::Full => floors.before(op.seen.begun.number),
             Mode::AtLeast(token) | Mode::Exact(token) => *token,
             Mode::Within(_) | Mode::Lag(_) | Mode::Latency => 0,

@@ -1,7 +1,7 @@
 // The page of lists: who has a permission on an object, and on which objects a subject has it. A row opens to the way that
 // leads there.
 
-import { count, fillWith, h } from "./dom.js";
+import { code, count, fillWith, h, quiet } from "./dom.js";
 import { check, decisionOf } from "./explain.js";
 import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, questionForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
@@ -49,7 +49,7 @@ const condition = ({ permissionship, partialCaveatInfo }) =>
 
 /** One row. Its check is made when it is first opened, and again if that failed. */
 function row(name, question, zookie, signal, tags, more) {
-  const body = h("div", { class: "way" }, h("p", { class: "quiet" }, "Looking for the way…"));
+  const body = h("div", { class: "way" }, quiet("p", "Looking for the way…"));
   let isKnown = false;
   const open = async ({ target }) => {
     if (!target.open || isKnown) return;
@@ -57,13 +57,13 @@ function row(name, question, zookie, signal, tags, more) {
     const failed = (error) => ((isKnown = false), errorNotice(error));
     fillWith(body, more, await way(question, zookie, name, signal).catch(failed));
   };
-  return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, h("code", {}, name), tags), body);
+  return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, code(name), tags), body);
 }
 
 function exceptions(type, excluded, when) {
-  const shown = excluded.slice(0, SHOWN_EXCEPTIONS).map((it) => h("code", {}, objectLink(`${type}:${it.subjectObjectId}`, when), condition(it)));
+  const shown = excluded.slice(0, SHOWN_EXCEPTIONS).map((it) => code(objectLink(`${type}:${it.subjectObjectId}`, when), condition(it)));
   const more = excluded.length - shown.length;
-  return h("p", { class: "chips except" }, h("span", { class: "label" }, "Except"), shown, more > 0 && h("span", { class: "quiet" }, `and ${count(more)} more`));
+  return h("p", { class: "chips except" }, h("span", { class: "label" }, "Except"), shown, more > 0 && quiet("span", `and ${count(more)} more`));
 }
 
 async function subjects(values, { signal, types }) {
@@ -82,7 +82,7 @@ async function subjects(values, { signal, types }) {
     return row(subject, question, lookedUpAt, signal, [everybody, condition(it)], excluded.length > 0 && exceptions(type, excluded, when));
   });
   const isCut = found.length > MAX_SUBJECTS;
-  const rest = isCut && h("span", { class: "quiet" }, "There are more: ", h("code", {}, "quorate permission lookup-subjects"), " lists all.");
+  const rest = isCut && quiet("span", "There are more: ", code("quorate permission lookup-subjects"), " lists all.");
   const size = h("span", { role: "status" }, isCut ? `The first ${count(rows.length)} ` : `${count(rows.length)} in all `, stateText(found[0].lookedUpAt));
   return h("div", { class: "list" }, h("header", {}, size, rest), rows);
 }

@@ -1,20 +1,18 @@
 // The playground's call, and its answer as the page shows it: a verdict, findings in lines, a check, a comparison.
 
-import { call } from "./api.js";
-import { count, h, quoted } from "./dom.js";
+import { call, TIMEOUT_MS } from "./api.js";
+import { code, count, counted, h, quiet, quoted } from "./dom.js";
 import { request } from "./draft.js";
 import { answerOf, ANSWERS, groundsOf, isProved, listed } from "./judgements.js";
 import { proofTree } from "./proof.js";
 
-export const TIMEOUT_MS = 5000;
 /** How often a node is asked that is busy with somebody else's text, and the first pause between two tries. */
 const TRIES = 5;
 const PAUSE = 250;
 
 const DECISIONS = { VERDICT_TRUE: ["good", "Allowed"], VERDICT_FALSE: ["bad", "Denied"] };
 
-const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
-export const remark = (...text) => h("p", { class: "quiet" }, text);
+export const remark = (...text) => quiet("p", text);
 const tooOld = (what) => `This node is of an earlier version, which cannot ${what}.`;
 
 export async function validate(body) {
@@ -129,7 +127,7 @@ export function comparisonOf({ comparison, isOld }, load) {
     permissionCount + added.length + removed.length > 0 ? "warn" : same > 0 ? "good" : "",
     tally.map(([number, words]) => `${count(number)} ${words}`).join(", ") || "No permission to compare",
     permissions.map(({ definition, name, gains, losses }) =>
-      h("div", { class: "compared" }, h("h3", {}, h("code", {}, `${definition}#${name}`)), direction("allows", gains, load), direction("denies", losses, load)),
+      h("div", { class: "compared" }, h("h3", {}, code(`${definition}#${name}`)), direction("allows", gains, load), direction("denies", losses, load)),
     ),
     same > 0 && h("p", {}, `${counted(same, permissionCount > 0 ? "other permission" : "permission")} ${same === 1 ? "is" : "are"} the same for all data (proved).`),
     names("New", added),

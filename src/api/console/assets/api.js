@@ -4,6 +4,9 @@
 const KEY = "quorate-key";
 const STORE = "quorate-store";
 
+/** The time limit of short calls. */
+export const TIMEOUT_MS = 5000;
+
 export const keyring = {
   get: () => sessionStorage.getItem(KEY),
   /** The name or id of the store; empty for the key's default store. */

@@ -4,7 +4,7 @@ import { accessPage } from "./access.js";
 import { keyring } from "./api.js";
 import { changesPage, Tail } from "./changes.js";
 import { clusterPage } from "./cluster.js";
-import { fillWith, h } from "./dom.js";
+import { alarm, counted, fillWith, h } from "./dom.js";
 import { explainPage } from "./explain.js";
 import { forgetScopes } from "./form.js";
 import { here, linkTo } from "./link.js";
@@ -50,7 +50,7 @@ function show(open, context) {
   closePage = open(root, context) ?? (() => {});
 }
 
-const showNotice = (text) => show((root) => root.append(h("p", { class: "notice bad", role: "alert" }, text)));
+const showNotice = (text) => show((root) => root.append(alarm(text)));
 
 /** A key that is bound to stores sees all but the cluster. */
 const mayOpen = (page) => Object.hasOwn(PAGES, page) && (page !== "cluster" || Boolean(session.watch));
@@ -79,7 +79,7 @@ async function changeStore(name) {
 /** The dot is green only if the node's list of problems is empty. */
 function pulse({ look: { problems, leader }, error }) {
   const tone = error || problems.some((problem) => problem.critical) ? "bad" : problems.length > 0 ? "warn" : "good";
-  const words = error ? "no answer" : problems.length > 0 ? `${problems.length} ${problems.length === 1 ? "problem" : "problems"}` : `node ${leader} leads`;
+  const words = error ? "no answer" : problems.length > 0 ? counted(problems.length, "problem") : `node ${leader} leads`;
   at("pulse").className = `pulse ${tone}`;
   if (at("pulse").textContent !== words) at("pulse").textContent = words;
 }

@@ -1,7 +1,7 @@
 // Navigation in a graph: a type with what it leads to, step by step outwards; the types in groups; search and zoom. The
 // caller says how the graph is drawn.
 
-import { fillWith, h } from "./dom.js";
+import { code, counted, fillWith, h, quiet } from "./dom.js";
 import { groupsOf } from "./groups.js";
 
 const STEP = 1.3;
@@ -61,7 +61,7 @@ const typeButton = (id) => h("button", { type: "button", class: "type", "data-ty
 
 /** The types in their groups, and the function that marks the chosen one and hides those that were not found. */
 function outline(targets) {
-  const group = ({ name, types }) => h("details", {}, h("summary", {}, name, h("span", { class: "quiet" }, types.length)), types.map(typeButton));
+  const group = ({ name, types }) => h("details", {}, h("summary", {}, name, quiet("span", types.length)), types.map(typeButton));
   const element = h("nav", { class: "outline", "aria-label": "Types" }, groupsOf(targets).map(group));
   const mark = (chosen, found) => {
     for (const details of element.children) {
@@ -136,7 +136,7 @@ export function browsable(graph, draw, shown) {
     centre(id);
     boxFor(id).classList.add("subject");
     const others = part.boxes.length - 1;
-    say(h("code", {}, id), ` and ${others === 1 ? "its neighbour" : `its ${others} neighbours`}`);
+    say(code(id), ` and ${others === 1 ? "its neighbour" : `its ${others} neighbours`}`);
   };
 
   const look = () => {
@@ -146,7 +146,7 @@ export function browsable(graph, draw, shown) {
     for (const box of svg.querySelectorAll(".box")) box.classList.toggle("found", found.includes(box.dataset.definition));
     if (found.length === 0) return say("No type matches.");
     if (boxFor(found[0])) centre(found[0]);
-    say(found.length === 1 ? "1 type. " : `${found.length} types. `, "Enter shows ", h("code", {}, found[0]), ".");
+    say(counted(found.length, "type"), ". Enter shows ", code(found[0]), ".");
   };
   const open = (event) => {
     event.preventDefault();

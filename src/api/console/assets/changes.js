@@ -1,7 +1,7 @@
 // Changes as they happen: the tail of a watch, from the moment that the key was typed in.
 
 import { call, stream } from "./api.js";
-import { h, morph } from "./dom.js";
+import { code, h, morph, quiet } from "./dom.js";
 import { definitions } from "./form.js";
 import { linked, qualifiers, relationshipText } from "./names.js";
 import { author, timeText } from "./records.js";
@@ -127,10 +127,10 @@ function row(change) {
       {},
       change.schema && h("li", {}, h("span", { class: "badge op schema" }, "schema"), "new schema"),
       change.updates.slice(0, SHOWN_UPDATES).map(update),
-      more > 0 && h("li", { class: "quiet" }, `and ${more} more`),
+      more > 0 && quiet("li", `and ${more} more`),
     ),
     change.record && h("p", { class: "quiet record" }, author(change.record)),
-    change.metadata && h("p", { class: "quiet" }, "metadata ", h("code", {}, JSON.stringify(change.metadata))),
+    change.metadata && quiet("p", "metadata ", code(JSON.stringify(change.metadata))),
   );
 }
 
@@ -145,7 +145,7 @@ export function changesPage(root, { tail }) {
     const upTo = tail.upTo === undefined ? "" : `, complete up to index ${tail.upTo}`;
     morph(state, h("p", { class: "lead", role: "status" }, `${tail.words}${upTo}`));
     const rows = tail.changes.map(row);
-    const none = h("li", { class: "quiet" }, "No changes since you opened this page. Writes on any node appear here.");
+    const none = quiet("li", "No changes since you opened this page. Writes on any node appear here.");
     morph(list, h("ol", { class: "changes" }, rows.length > 0 ? rows : none));
   };
   // How values of attributes are shown depends on the schema.

@@ -1,6 +1,6 @@
 // The page of the cluster: its problems, who leads, who lags, and the last hour of each node.
 
-import { count, h, morph, rate, s, span } from "./dom.js";
+import { code, count, h, morph, percent, quiet, quoted, rate, s, span } from "./dom.js";
 import { lastHour } from "./hour.js";
 import { runbookLink } from "./runbook.js";
 
@@ -31,6 +31,8 @@ function sparkline(values) {
 const sum = (values) => values.reduce((total, value) => total + (value ?? 0), 0);
 
 function summary(look, history) {
+  const { localRegions: regions, awaited } = look;
+  const holders = awaited.length === 0 ? "no holder" : `node${awaited.length > 1 ? "s" : ""} ${awaited.join(", ")}`;
   const known = look.nodes.filter((node) => node.hash);
   const together = known.every((node) => node.applied === known[0]?.applied);
   const hash = look.quarrel
@@ -51,6 +53,8 @@ function summary(look, history) {
     tile("Writes / s", rate(sum(look.nodes.map((node) => node.writeRate)))),
     tile("Leader changes", count(look.elections), h("span", { class: "note" }, "while you watch")),
     hash,
+    (regions.length > 0 || awaited.length > 0) &&
+      tile("Local reads", regions.join(", ") || "off", h("span", { class: "note wraps" }, `writes wait for ${holders}`)),
   );
 }
 
@@ -87,6 +91,10 @@ function card(node, look) {
       fact("Data at most", said(node.ageMs, (age) => `${span(age)} old`), node.ageMs > LATE_MS ? "warn" : ""),
       fact("Checks / s", said(node.checkRate, rate)),
       fact("Writes / s", said(node.writeRate, rate)),
+      (node.hasLease || node.lacksLease) && [
+        fact("Read lease", node.hasLease ? "held" : "none", node.lacksLease ? "warn" : ""),
+        fact("Local reads", said(node.localShare, percent)),
+      ],
     ),
     h("footer", {}, h("span", {}, node.client), h("span", {}, node.hash && `${node.hash.slice(0, 12)} · ${node.version}`)),
   );
@@ -102,7 +110,7 @@ function map(look) {
     return h(
       "section",
       { class: named ? "region" : "" },
-      named && h("h2", {}, region || "no region", zones.length > 0 && h("span", { class: "quiet" }, ` ${zones.join(", ")}`)),
+      named && h("h2", {}, region || "no region", zones.length > 0 && quiet("span", ` ${zones.join(", ")}`)),
       h("div", { class: "nodes" }, here.map((node) => card(node, look))),
     );
   };
@@ -110,16 +118,16 @@ function map(look) {
 }
 
 /** A message of a node as a sentence; commands in it stand between backticks. */
-const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}`.split("`").map((piece, at) => (at % 2 === 0 ? piece : h("code", {}, piece)));
+const sentence = (text) => quoted(`${text[0].toUpperCase()}${text.slice(1)}`);
 
 /** The list that the node has computed, which `quorate cluster status --check` fails for, too. */
 function problems({ problems: all }) {
-  const row = ({ code, warning, critical, message, runbook }) =>
+  const row = ({ code: kind, warning, critical, message, runbook }) =>
     h(
       "li",
-      { class: critical ? "bad" : "warn", "data-code": code },
+      { class: critical ? "bad" : "warn", "data-code": kind },
       h("span", { class: "what" }, sentence(message)),
-      h("code", { class: "quiet" }, warning || code),
+      quiet("code", warning || kind),
       h("a", { href: runbookLink(runbook) }, "Runbook"),
     );
   const none = h("li", { class: "good" }, h("span", { class: "what" }, "No problems."), h("a", { href: runbookLink("") }, "Runbooks"));
@@ -129,7 +137,7 @@ function problems({ problems: all }) {
 function draw(look, history) {
   const leader = look.leader === undefined ? "no leader is known" : `node ${look.leader} leads`;
   const lead = look.isMember ? `Term ${look.term}, ${leader}, as reported by node ${look.asked}.` : "This node is new: it has not joined a cluster yet.";
-  return [h("h1", {}, "Cluster ", h("code", {}, look.lineage)), h("p", { class: "lead" }, lead), problems(look), look.isMember && [summary(look, history), map(look)]];
+  return [h("h1", {}, "Cluster ", code(look.lineage)), h("p", { class: "lead" }, lead), problems(look), look.isMember && [summary(look, history), map(look)]];
 }
 
 /** The page; what `watch` gives it is drawn for as long as it is shown. */

@@ -26,8 +26,17 @@ export const h = (tag, attributes, ...children) => fill(document.createElement(t
 /** An SVG element. */
 export const s = (tag, attributes, ...children) => fill(document.createElementNS(SVG, tag), attributes, children);
 
+/** Code, or a name. */
+export const code = (...children) => h("code", {}, children);
+
+/** An element that recedes. */
+export const quiet = (tag, ...children) => h(tag, { class: "quiet" }, children);
+
+/** What went wrong; screen readers announce it. */
+export const alarm = (...children) => h("p", { class: "notice bad", role: "alert" }, children);
+
 /** A message, with the names that stand in backticks as code. */
-export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? h("code", {}, piece) : piece));
+export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? code(piece) : piece));
 
 /** Replaces the children of an element. */
 export function fillWith(element, ...children) {
@@ -58,6 +67,15 @@ const LONG = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
 /** A whole number for people: 12,345. */
 export const count = (value) => LONG.format(value);
+
+/** A number of the API, which sends long ones as text, and omits 0. */
+export const number = (text) => Number(text ?? 0);
+
+/** 1 problem, 2 problems. */
+export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** A share: 37%. */
+export const percent = (value) => `${Math.round(value * 100)}%`;
 
 /** Something for each second: 0, 0.4, 37, 1,200. */
 export const rate = (value) => (value >= 10 || value === 0 ? count(value) : value.toFixed(1));

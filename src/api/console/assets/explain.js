@@ -1,6 +1,6 @@
 // The page that makes a check and explains its result.
 
-import { h } from "./dom.js";
+import { code, h } from "./dom.js";
 import { askAt, contextOf, namesOf, questionForm, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { objectOf, subjectOf, typeOf } from "./names.js";
@@ -67,7 +67,7 @@ async function answer(values, { signal, controls }) {
         h("p", { class: "chips" }, missing.map((name) => h("code", { class: "chip" }, name))),
         h("button", { type: "button", class: "quiet", onclick: () => addContext(controls.context, missing) }, "Add them to the context"),
       ),
-    h("div", { class: "beside" }, h("p", { class: "token" }, h("span", { class: "label" }, "Zookie"), h("code", {}, token)), lists(values)),
+    h("div", { class: "beside" }, h("p", { class: "token" }, h("span", { class: "label" }, "Zookie"), code(token)), lists(values)),
     explanation && h("h2", {}, "Reasons"),
     explanation && proofTree(explanation, { when: whenOf(values), records }),
   ];

@@ -1,7 +1,7 @@
 // The forms of questions: their fields, the state that they ask about, and their values in the page's address.
 
 import { call, collect } from "./api.js";
-import { fillWith, h } from "./dom.js";
+import { alarm, fillWith, h } from "./dom.js";
 import { remember } from "./link.js";
 import { isAttribute, isValueType, mayBeValueType, noteSchema } from "./values.js";
 import { indexOf } from "./zookie.js";
@@ -73,7 +73,7 @@ export function contextOf(text = "") {
 }
 
 export const errorNotice = (error) =>
-  h("p", { class: "notice bad", role: "alert" }, error.message, error.reason && h("code", { class: "reason" }, error.reason.replace("ERROR_REASON_", "")));
+  alarm(error.message, error.reason && h("code", { class: "reason" }, error.reason.replace("ERROR_REASON_", "")));
 
 /** The state of an answer, for people. */
 export const stateText = (zookie) => zookie?.token && h("span", { class: "quiet", title: zookie.token }, `at index ${indexOf(zookie.token) ?? "?"}`);

@@ -1,15 +1,13 @@
 // The last hour of all nodes as charts: one line for each node, broken where it has no value.
 
-import { bytes, count, h, morph, s, span } from "./dom.js";
+import { bytes, count, h, morph, number, percent, quiet, s, span } from "./dom.js";
 
 const MINUTES = 60;
 const MINUTE_MS = 60_000;
 const HEIGHT = 100;
 const COLOURS = 7;
 
-const number = (text) => Number(text ?? 0);
 const micros = (value) => (value < 10_000 ? `${Number((value / 1000).toFixed(value < 1000 ? 2 : 1))} ms` : span(value / 1000));
-const percent = (value) => `${Math.round(value * 100)}%`;
 
 const latency = (name, title) => ({
   name,
@@ -62,7 +60,7 @@ function chart({ name, title, note, least, isBinary, text, of, more }, nodes, cu
   const top = topOf(Math.max(least, ...lines.flatMap(({ values }) => values.map((value) => value ?? 0))), isBinary);
   const reading = ({ id, colour, samples, values }) => {
     const value = values[cursor];
-    const said = value === undefined ? "–" : [more && h("span", { class: "quiet" }, more(samples[cursor])), text(value)];
+    const said = value === undefined ? "–" : [more && quiet("span", more(samples[cursor])), text(value)];
     return h("li", { "data-node": id }, h("span", { class: `key ${colour}` }, `Node ${id}`), h("span", { class: "value" }, said));
   };
   return h(

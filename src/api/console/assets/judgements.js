@@ -1,6 +1,6 @@
 // What a node says about a claim for all data, as one of four answers; and how an example gets into the draft.
 
-import { h, quoted } from "./dom.js";
+import { code, h, quoted } from "./dom.js";
 import { mayBeValueType } from "./values.js";
 
 /** The four answers, with their names beside a claim and behind a number. */
@@ -21,7 +21,7 @@ function partsOf(text) {
 }
 
 /** Relationships, one a line. */
-export const listed = (relationships) => h("ul", { class: "given" }, relationships.map((text) => h("li", {}, h("code", {}, text))));
+export const listed = (relationships) => h("ul", { class: "given" }, relationships.map((text) => h("li", {}, code(text))));
 
 /** What stands below an answer: the example, the size that was searched, or the reason. `load` takes an example. */
 export function groundsOf({ kind, example, objectsPerType, message }, load) {
@@ -32,7 +32,7 @@ export function groundsOf({ kind, example, objectsPerType, message }, load) {
   const has = [names("has", allowed), names("lacks", denied)].filter(Boolean).join(" and ");
   const given = relationships.length > 0 ? "given" : "without any relationship";
   return [
-    h("p", {}, quoted(`For example, \`${subject}\` ${has} on \`${resource}\`, `), context && ["with ", h("code", {}, context), ", "], given),
+    h("p", {}, quoted(`For example, \`${subject}\` ${has} on \`${resource}\`, `), context && ["with ", code(context), ", "], given),
     listed(relationships),
     h("button", { type: "button", class: "quiet load", onclick: () => load(example), "aria-label": `Load this example for ${resource}` }, "Load this example"),
   ];

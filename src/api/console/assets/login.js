@@ -1,11 +1,10 @@
 // Signing in: the key, the store, and what the key may see.
 
-import { call } from "./api.js";
-import { fillWith, h } from "./dom.js";
+import { call, TIMEOUT_MS } from "./api.js";
+import { code, fillWith, h, quiet } from "./dom.js";
 import { here, linkTo } from "./link.js";
 import { overview } from "./survey.js";
 
-const TIMEOUT_MS = 5000;
 const SHOWN_STORES = 200;
 
 /** Finds the store with this key, and the first overview of the cluster unless the key may not see it. */
@@ -51,8 +50,8 @@ export function loginPage(root, { reason, enter }) {
       { class: "login", onsubmit: submit },
       h("img", { src: "/assets/icon.svg", alt: "", width: 56, height: 56 }),
       h("h1", {}, "Quorate"),
-      h("p", { class: "quiet" }, "The console shows who can do what and why, the schema, and the cluster. It is read-only."),
-      h("label", { for: "key" }, "Key with the scope ", h("code", {}, "read")),
+      quiet("p", "The console shows who can do what and why, the schema, and the cluster. It is read-only."),
+      h("label", { for: "key" }, "Key with the scope ", code("read")),
       key,
       h("label", { for: "wanted-store" }, "Store"),
       store,
@@ -78,9 +77,9 @@ export function storesPage(root) {
     h("form", { class: "tools", onsubmit: submit }, h("label", { for: "other-store" }, "Name or id"), name, h("button", { type: "submit" }, "Open")),
     list,
   );
-  const link = (store) => h("a", { class: "chip", href: linkTo("schema", { store: store.name }) }, h("code", {}, store.name));
+  const link = (store) => h("a", { class: "chip", href: linkTo("schema", { store: store.name }) }, code(store.name));
   call("/quorate/v1/stores/list", { limit: SHOWN_STORES }).then(
-    ({ stores }) => fillWith(list, stores.map(link), stores.length === SHOWN_STORES && h("span", { class: "quiet" }, "These are the first.")),
-    (error) => fillWith(list, h("span", { class: "quiet" }, error.reason === "SCOPE_MISSING" ? "This key opens only the stores that it is bound to." : error.message)),
+    ({ stores }) => fillWith(list, stores.map(link), stores.length === SHOWN_STORES && quiet("span", "These are the first.")),
+    (error) => fillWith(list, quiet("span", error.reason === "SCOPE_MISSING" ? "This key opens only the stores that it is bound to." : error.message)),
   );
 }

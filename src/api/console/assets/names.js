@@ -1,6 +1,6 @@
 // Objects, subjects and relationships: from text, as text, and as links to their relationships.
 
-import { h } from "./dom.js";
+import { code, h } from "./dom.js";
 import { linkTo } from "./link.js";
 import { plain } from "./values.js";
 
@@ -31,14 +31,14 @@ export const objectLink = (text, when = {}) => h("a", { href: linkTo("relationsh
 /** The text of a relationship, with a link at each end. */
 export function linked(text, when) {
   const [, resource, relation, subject] = /^([^#]+)(#[^@]+@)(.+)$/.exec(text) ?? [];
-  return h("code", {}, resource ? [objectLink(resource, when), h("wbr"), relation, h("wbr"), objectLink(subject, when)] : text);
+  return code(resource ? [objectLink(resource, when), h("wbr"), relation, h("wbr"), objectLink(subject, when)] : text);
 }
 
 /** The caveat and the expiration of a relationship. */
 export function qualifiers({ optionalCaveat: caveat, optionalExpiresAt: end }) {
   const context = caveat?.context && Object.keys(caveat.context).length > 0 ? ` ${JSON.stringify(caveat.context)}` : "";
   return [
-    caveat?.caveatName && h("span", { class: "tag" }, `if ${caveat.caveatName}`, context && h("code", {}, context)),
+    caveat?.caveatName && h("span", { class: "tag" }, `if ${caveat.caveatName}`, context && code(context)),
     end && h("span", { class: "tag" }, `until ${end}`),
   ];
 }

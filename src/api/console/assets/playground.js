@@ -1,9 +1,9 @@
 // The playground: a schema, relationships, assertions and invariants, which the node validates while they are typed. It gets the
 // same file that "Save" gives, and keeps nothing of it.
 
-import { answerTo, checkOf, comparisonOf, findingsOf, remark, TIMEOUT_MS, validate, verdictOf } from "./answers.js";
-import { call, keyring } from "./api.js";
-import { fillWith, h } from "./dom.js";
+import { answerTo, checkOf, comparisonOf, findingsOf, remark, validate, verdictOf } from "./answers.js";
+import { call, keyring, TIMEOUT_MS } from "./api.js";
+import { code, fillWith, h } from "./dom.js";
 import { blank, compose, example, fromSections, lastPart, load, mainOf, MAX_FILES, namesOf, pack, schemaFileOf, unpack, withFiles } from "./draft.js";
 import { Editor } from "./editor.js";
 import { withExample } from "./judgements.js";
@@ -288,7 +288,7 @@ class Playground {
     const kinds = { schema: "schema", relationships: openfga ? "yaml" : "lines", assertions: "yaml", invariants: "yaml" };
     const hints = { ...example(openfga), ...HINTS[openfga] };
     const part = (name) => {
-      const title = [TITLES[openfga][name], name === "schema" && draft.schemaFile && h("code", {}, draft.schemaFile)];
+      const title = [TITLES[openfga][name], name === "schema" && draft.schemaFile && code(draft.schemaFile)];
       const onInput = (text) => (this.draft[name] = text);
       return this.pane(name, title, { id: `play-${name}`, kind: kinds[name], text: draft[name], placeholder: hints[name], onInput });
     };
@@ -299,7 +299,7 @@ class Playground {
       };
       const tools = [button(undefined, "Save", () => save(lastPart(it.name), it.text), `Save ${it.name}`), button(undefined, "Remove", remove, `Remove ${it.name}`)];
       const kind = /\.(zed|fga)$/i.test(it.name) ? "schema" : "yaml";
-      return this.pane(it, h("code", {}, it.name), { id: `play-file-${at}`, kind, text: it.text, onInput: (text) => (it.text = text) }, tools);
+      return this.pane(it, code(it.name), { id: `play-file-${at}`, kind, text: it.text, onInput: (text) => (it.text = text) }, tools);
     };
     this.panes.replaceChildren(...["schema", "relationships", "assertions"].map(part));
     this.invariants.replaceChildren(part("invariants"));
@@ -335,7 +335,7 @@ class Playground {
     this.saving.replaceChildren(
       button("play-save", `Save ${whole}`, () => save(whole, compose(this.draft).text)),
       button("play-save-schema", `Save ${schema}`, () => save(schema, this.draft.schema)),
-      named && h("p", { class: "quiet small" }, "The first names the second as ", h("code", {}, named), ": save both."),
+      named && h("p", { class: "quiet small" }, "The first names the second as ", code(named), ": save both."),
     );
   }
 
@@ -384,7 +384,7 @@ class Playground {
     const findings = answer.error ? [] : findingsOf(answer, { explain: this.explain, load: this.loadExample });
     for (const [key, editor] of this.editors) editor.mark(findings.filter(({ where }) => where === key));
     if (this.draft.check.trim()) this.check.show(...(answer.error ? ["", "No answer"] : checkOf(answer)));
-    else this.check.show("", "", remark("Write a check as an assertion, to see its answer and the reasons. Values for conditions follow it: ", h("code", {}, 'with {"hour": 9}')));
+    else this.check.show("", "", remark("Write a check as an assertion, to see its answer and the reasons. Values for conditions follow it: ", code('with {"hour": 9}')));
     const [tone, words] = answer.error ? ["open", `Not judged: ${answer.error.message}`] : verdictOf(answer);
     const first = findings.find((it) => it.tone !== "good");
     const action = answer.error

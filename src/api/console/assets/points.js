@@ -1,11 +1,10 @@
 // The enforcement points of the store: the state that each uses, and whether its decisions are enforced.
 
-import { call } from "./api.js";
-import { count, h, morph, span } from "./dom.js";
+import { call, TIMEOUT_MS } from "./api.js";
+import { alarm, code, count, h, morph, number, quiet, span } from "./dom.js";
 
 const LIST = "/quorate/v1/points/list";
 const BETWEEN_LOOKS = 2000;
-const TIMEOUT_MS = 5000;
 const SHOWN = 300;
 
 // States that need attention come first.
@@ -17,8 +16,6 @@ const MODES = {
   POINT_MODE_ENFORCE: ["enforce", "shadow"],
 };
 const WHOLE = 10_000;
-
-const number = (text) => Number(text ?? 0);
 
 function stateOf(point) {
   if (point.fenced) return "fenced";
@@ -39,7 +36,7 @@ function scope(questions, modes) {
     return h(
       "span",
       { class: "held" },
-      h("code", {}, permission ? `${resourceType}#${permission}` : resourceType),
+      code(permission ? `${resourceType}#${permission}` : resourceType),
       mode && h("span", { class: "tag open" }, mode),
     );
   });
@@ -53,7 +50,7 @@ function row(point, index, modes) {
   return h(
     "tr",
     { "data-point": name, "data-state": state },
-    h("th", { scope: "row" }, point.name, h("code", { class: "quiet" }, name)),
+    h("th", { scope: "row" }, point.name, quiet("code", name)),
     h("td", {}, h("span", { class: `tag ${TONES[state] ?? ""}` }, state)),
     h("td", {}, scope(point.questions ?? [], modes)),
     h("td", { class: "number" }, confirmed > 0 ? count(confirmed) : "–"),
@@ -79,7 +76,7 @@ function table(points, index, modes) {
         h("tbody", {}, sorted.slice(0, SHOWN).map((point) => row(point, index, modes))),
       ),
     ),
-    sorted.length > SHOWN && h("p", { class: "quiet" }, `${count(sorted.length - SHOWN)} more: `, h("code", {}, "quorate edge status")),
+    sorted.length > SHOWN && quiet("p", `${count(sorted.length - SHOWN)} more: `, code("quorate edge status")),
   ];
 }
 
@@ -97,16 +94,16 @@ function draw({ points = [], modes = [], index }) {
         ? "This store has none. An edge registers as one when it starts: quorate edge run."
         : `${count(points.length)} of this store, which has reached index ${count(number(index))}. A write can wait until those that it concerns use it.`,
     ),
-    silent > 0 && h("p", { class: "notice bad", role: "alert" }, `${count(silent)} silent: an awaited write may wait for up to 3.1 seconds.`),
+    silent > 0 && alarm(`${count(silent)} silent: an awaited write may wait for up to 3.1 seconds.`),
     others.length > 0 &&
-      h("p", { class: "notice warn modes" }, "Not enforced for everybody: ", others.map(([type, text]) => [h("code", {}, type), ` ${text}. `])),
+      h("p", { class: "notice warn modes" }, "Not enforced for everybody: ", others.map(([type, text]) => [code(type), ` ${text}. `])),
     points.length > 0 && table(points, number(index), new Map(others)),
   );
 }
 
 /** The page; it refreshes every two seconds while it is shown. */
 export function pointsPage(root) {
-  const body = h("div", {}, h("p", { class: "quiet" }, "Asking for the enforcement points…"));
+  const body = h("div", {}, quiet("p", "Asking for the enforcement points…"));
   const end = new AbortController();
   let timer;
   root.append(body);
@@ -118,7 +115,7 @@ export function pointsPage(root) {
       }
     } catch (error) {
       if (end.signal.aborted) return;
-      morph(body, h("div", {}, h("p", { class: "notice bad", role: "alert" }, error.message)));
+      morph(body, h("div", {}, alarm(error.message)));
     }
     if (!end.signal.aborted) timer = setTimeout(look, BETWEEN_LOOKS);
   };

@@ -1,6 +1,6 @@
 // The explanation of a check as a tree, from the `quorate.v1.Explanation` in its answer.
 
-import { h } from "./dom.js";
+import { code, h, quiet } from "./dom.js";
 import { linked, objectText, relationshipText, subjectText } from "./names.js";
 import { author, timeText } from "./records.js";
 
@@ -29,13 +29,13 @@ export function suspension(explanation) {
   if (!explanation?.suspendedAt) return undefined;
   const time = new Date(explanation.suspendedAt).toISOString().slice(0, 19);
   const since = `${subjectText(explanation.subject)} is suspended since ${time}Z (index ${explanation.suspendedIndex})`;
-  return h("p", { class: "notice bad suspended" }, `${since}. Every question about it is denied, whatever its relationships say. Who suspended it and why: `, h("code", {}, "quorate subject list"));
+  return h("p", { class: "notice bad suspended" }, `${since}. Every question about it is denied, whatever its relationships say. Who suspended it and why: `, code("quorate subject list"));
 }
 
 /** The result of a caveat or call in words; undefined if nothing was evaluated. */
 const resultText = ({ result, missing }) => (result === "CAVEAT_RESULT_MISSING" ? `needs ${missing.join(", ")}` : RESULTS[result]);
 
-const remark = (text) => h("li", { class: "quiet" }, text);
+const remark = (text) => quiet("li", text);
 
 function written(index, record) {
   const title = `log index ${index}`;
@@ -48,7 +48,7 @@ function relationshipNote(examined, { when, records, isDraft }) {
   const caveat = relationship.optionalCaveat;
   const rest = `${expired ? " (expired)" : ""}${caveat ? ` (${caveat.caveatName}: ${resultText(examined)})` : ""}`;
   const text = relationshipText(relationship);
-  return h("li", {}, isDraft ? h("code", {}, text) : [linked(text, when), written(writtenAt, records?.get(writtenAt))], rest && h("span", { class: "quiet" }, rest));
+  return h("li", {}, isDraft ? code(text) : [linked(text, when), written(writtenAt, records?.get(writtenAt))], rest && quiet("span", rest));
 }
 
 function callNote(step) {
@@ -56,7 +56,7 @@ function callNote(step) {
   const result = resultText(call) ?? `unknown, so it counts as ${call.verdict === "VERDICT_TRUE"}`;
   const verb = ["CAVEAT_RESULT_MISSING", "CAVEAT_RESULT_FAILED"].includes(call.result) ? "" : " is";
   const values = call.values.length > 0 ? ` (${call.values.join(", ")})` : "";
-  return h("li", { class: "call" }, h("code", {}, `${isExcluded(step) ? "unless " : ""}${call.call}`), h("span", { class: "quiet" }, `${verb} ${result}${values}`));
+  return h("li", { class: "call" }, code(`${isExcluded(step) ? "unless " : ""}${call.call}`), quiet("span", `${verb} ${result}${values}`));
 }
 
 /** The items for a step, apart from the proof that it leads to. */
@@ -68,8 +68,8 @@ function conditionLine({ name, expression, context, missing }, came) {
     "div",
     { class: "condition" },
     h("span", { class: "label" }, "if ", name && h("b", {}, name)),
-    h("code", {}, expression),
-    values && h("span", { class: "quiet" }, "with ", h("code", {}, values)),
+    code(expression),
+    values && quiet("span", "with ", code(values)),
     came === "open" && missing.length > 0 && h("span", { class: "tag open" }, `needs ${missing.join(", ")}`),
   );
 }

@@ -1,6 +1,6 @@
 // The page of the stored relationships of an object or a person, in both directions. Every name in it leads to its own.
 
-import { h } from "./dom.js";
+import { code, h } from "./dom.js";
 import { askAt, errorNotice, peopleIn, questionForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { objectLink, objectOf, objectText, qualifiers, subjectText } from "./names.js";
@@ -11,9 +11,9 @@ const SHOWN_QUESTIONS = 12;
 
 /** The columns of a table of relationships. */
 const COLUMNS = {
-  Resource: (it, when) => h("code", {}, objectLink(objectText(it.resource), when)),
+  Resource: (it, when) => code(objectLink(objectText(it.resource), when)),
   Relation: (it) => h("code", { class: "relation" }, it.relation),
-  Subject: (it, when) => h("code", {}, objectLink(subjectText(it.subject), when)),
+  Subject: (it, when) => code(objectLink(subjectText(it.subject), when)),
 };
 
 /** The relationships that match a filter, under a heading. */
@@ -39,14 +39,14 @@ function questions(object, type, types, when) {
   return h(
     "p",
     { class: "chips" },
-    names.map(({ name }) => link(["Who has ", h("code", {}, name), "?"], { list: "subjects", resource: object, permission: name, type: people })),
+    names.map(({ name }) => link(["Who has ", code(name), "?"], { list: "subjects", resource: object, permission: name, type: people })),
     (names.length === 0 || type === people) && link("What can they see?", { list: "objects", subject: object }),
   );
 }
 
 function overview(types, when) {
   if (types.length === 0) return nothing("There is no schema yet.");
-  const link = ({ name }) => h("a", { class: "chip", href: linkTo("relationships", { object: name, ...when }) }, h("code", {}, name));
+  const link = ({ name }) => h("a", { class: "chip", href: linkTo("relationships", { object: name, ...when }) }, code(name));
   return [h("h2", {}, "Or begin with a type"), h("p", { class: "chips" }, types.map(link))];
 }
 

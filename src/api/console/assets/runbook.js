@@ -1,6 +1,6 @@
 // The runbooks of this version, from the Markdown that the node has built in: as much of it as they use.
 
-import { fillWith, h } from "./dom.js";
+import { code, fillWith, h } from "./dom.js";
 import { errorNotice } from "./form.js";
 import { linkTo } from "./link.js";
 
@@ -13,12 +13,12 @@ export const runbookLink = (name) => linkTo("runbook", { section: name.split("#"
 function inline(text) {
   return text.split(/(`[^`]+`|\*\*[^*]+\*\*|\*[^*\s][^*]*\*|\[[^\]]+\]\([^)]+\))/).map((piece, at) => {
     if (at % 2 === 0) return piece;
-    if (piece.startsWith("`")) return h("code", {}, piece.slice(1, -1));
+    if (piece.startsWith("`")) return code(piece.slice(1, -1));
     if (piece.startsWith("**")) return h("strong", {}, inline(piece.slice(2, -2)));
     if (piece.startsWith("*")) return h("em", {}, inline(piece.slice(1, -1)));
     const [, words, target] = /^\[(.*)\]\((.*)\)$/s.exec(piece);
     if (target.startsWith("#")) return h("a", { href: runbookLink(target) }, inline(words));
-    const path = h("code", {}, `docs/${target}`.replace("docs/../", ""));
+    const path = code(`docs/${target}`.replace("docs/../", ""));
     return words.endsWith(".md") ? path : [inline(words), " (", path, ")"];
   });
 }
@@ -36,7 +36,7 @@ function block(text) {
 
 function blocks(text) {
   const paragraphs = (part) => part.split(/\n\n+/).map((it) => it.trim()).filter(Boolean).map(block);
-  return text.split(/^ *```.*\n?/m).map((part, at) => (at % 2 === 0 ? paragraphs(part) : h("pre", { class: "source", tabindex: 0 }, h("code", {}, part))));
+  return text.split(/^ *```.*\n?/m).map((part, at) => (at % 2 === 0 ? paragraphs(part) : h("pre", { class: "source", tabindex: 0 }, code(part))));
 }
 
 function draw(text, wanted) {

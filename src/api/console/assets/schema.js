@@ -3,7 +3,7 @@
 
 import { call } from "./api.js";
 import { browsable, FEW_TYPES } from "./browse.js";
-import { fillWith, h, s } from "./dom.js";
+import { code, counted, fillWith, h, quiet, s } from "./dom.js";
 import { expressions, sourceOf, tokens } from "./language.js";
 import { layered } from "./layout.js";
 import { linkTo, remember } from "./link.js";
@@ -188,9 +188,9 @@ function detail(graph, id) {
   return h(
     "div",
     {},
-    h("p", {}, h("code", { class: "big" }, id), h("span", { class: "quiet" }, ` ${row.kind}`)),
-    h("p", {}, h("code", {}, row.kind === "permission" ? `= ${row.says}` : `: ${row.says}`)),
-    users.length > 0 && h("p", { class: "quiet" }, "used by ", users.map((it, at) => [at > 0 ? ", " : "", h("code", {}, it)])),
+    h("p", {}, h("code", { class: "big" }, id), quiet("span", ` ${row.kind}`)),
+    h("p", {}, code(row.kind === "permission" ? `= ${row.says}` : `: ${row.says}`)),
+    users.length > 0 && quiet("p", "used by ", users.map((it, at) => [at > 0 ? ", " : "", code(it)])),
   );
 }
 
@@ -206,7 +206,7 @@ function enliven(svg, graph, panel) {
     }
     for (const box of svg.querySelectorAll(".box")) box.classList.toggle("lit", found.has(box.dataset.definition));
     for (const edge of svg.querySelectorAll(".edge")) edge.classList.toggle("lit", lines.has(`${edge.dataset.from} ${edge.dataset.to}`));
-    panel.replaceChildren(id ? detail(graph, id) : h("p", { class: "quiet" }, "Select a relation or permission to see what it uses, and what uses it."));
+    panel.replaceChildren(id ? detail(graph, id) : quiet("p", "Select a relation or permission to see what it uses, and what uses it."));
   };
   let chosen;
   const toggle = (target) => {
@@ -231,7 +231,7 @@ function enliven(svg, graph, panel) {
 function coloured(text) {
   const piece = (it) => (it.kind === "space" ? it.text : h("span", { class: it.kind }, it.text));
   const pieces = text.length > LONG_TEXT ? text : tokens(text).map(piece);
-  return h("pre", { class: "source", tabindex: 0, "aria-label": "Text of the schema" }, h("code", {}, pieces));
+  return h("pre", { class: "source", tabindex: 0, "aria-label": "Text of the schema" }, code(pieces));
 }
 
 /** The chosen type: its text if that is given, and the types that lead to it. */
@@ -247,7 +247,7 @@ const legend = () =>
 
 /** The page. */
 export function schemaPage(root, { values }) {
-  const body = h("div", {}, h("p", { class: "quiet" }, "Reading the schema…"));
+  const body = h("div", {}, quiet("p", "Reading the schema…"));
   root.classList.add("broad");
   root.append(h("h1", {}, "Schema"), body);
   const abort = new AbortController();
@@ -267,7 +267,7 @@ export function schemaPage(root, { values }) {
       fillWith(about, type !== undefined && aboutType(type, users, isLarge && sourceOf(schemaText, type)));
     });
     const attributes = [...graph.rows.values()].filter((row) => row.kind === "attribute").length;
-    const some = (number, word) => (number > 0 ? `, ${number} ${word}${number === 1 ? "" : "s"}` : "");
+    const some = (value, word) => (value > 0 ? `, ${counted(value, word)}` : "");
     body.replaceChildren(
       h("p", { class: "lead" }, `${graph.boxes.length} definitions, ${graph.rows.size - attributes} relations and permissions${some(attributes, "attribute")}${some(schema.caveats?.length, "caveat")}.`),
       ...picture.elements,

@@ -1,11 +1,11 @@
 // Asks for overviews of the cluster, and evaluates each and the difference of two. Creates no elements.
 
-import { call, CallError } from "./api.js";
+import { call, CallError, TIMEOUT_MS } from "./api.js";
+import { number } from "./dom.js";
 
 const BETWEEN_LOOKS = 2000;
 /** Nodes renew their last sample every five seconds. */
 const BETWEEN_HOURS = 5000;
-const TIMEOUT_MS = 5000;
 
 /** The overview as this node has it now. */
 export const overview = (withLastHour, key) => call("/quorate/v1/cluster/overview", { withLastHour }, { key, store: "", signal: AbortSignal.timeout(TIMEOUT_MS) });
@@ -20,8 +20,6 @@ const STATES = {
   STATE_REMOVED: "removed",
   STATE_FENCED: "fenced",
 };
-
-const number = (text) => Number(text ?? 0);
 
 // A node that heard of the log longer ago than this does not know the committed index.
 const HEARD_MS = 2000;
@@ -43,11 +41,13 @@ function digest(overview, taken) {
   const leader = leading.sort((a, b) => number(b.term) - number(a.term))[0];
   const matched = new Map((leader?.members ?? []).map((one) => [one.nodeId, one.matchedIndex]));
   const labels = new Map(all.flatMap((one) => one.members ?? []).map((one) => [one.nodeId, one]));
+  const awaited = (leader?.localReads?.awaited ?? []).map((one) => one.nodeId);
   const nodes = (asked.members ?? []).map((member) => {
     const own = said.get(member.nodeId);
     const known = labels.get(member.nodeId) ?? member;
     const state = own ? (STATES[own.state] ?? "unknown") : "no answer";
     const reached = own ? number(own.appliedIndex) : matched.get(member.nodeId);
+    const local = own?.localReads;
     return {
       id: member.nodeId,
       voter: member.voter,
@@ -63,6 +63,10 @@ function digest(overview, taken) {
       ageMs: own?.stateAgeMs === undefined ? undefined : number(own.stateAgeMs),
       checks: own?.checksAnswered === undefined ? undefined : number(own.checksAnswered),
       writes: own?.writesCommitted === undefined ? undefined : number(own.writesCommitted),
+      hasLease: local?.leaseMs !== undefined,
+      lacksLease: local?.leaseMissingMs !== undefined,
+      byLease: local && number(local.readsByLease),
+      byIndex: local && number(local.readsByReadIndex),
       term: own ? number(own.term) : undefined,
       hour: own?.lastHour ?? [],
       hash: own?.stateHash ?? "",
@@ -77,6 +81,8 @@ function digest(overview, taken) {
     term: Math.max(...all.map((one) => number(one.term))),
     leader: leader?.nodeId ?? (asked.leaderId !== "0" && !failures.has(asked.leaderId) ? asked.leaderId : undefined),
     committed,
+    localRegions: (leader ?? asked).localReads?.regions ?? [],
+    awaited,
     nodes,
     quarrel: quarrel(nodes),
     problems: (overview.problems ?? []).toSorted((a, b) => Number(Boolean(b.critical)) - Number(Boolean(a.critical))),
@@ -120,6 +126,9 @@ class History {
       const then = isSame ? before.nodes.find((one) => one.id === node.id) : undefined;
       node.checkRate = perSecond(then?.checks, node.checks, seconds);
       node.writeRate = perSecond(then?.writes, node.writes, seconds);
+      const local = node.byLease - then?.byLease;
+      const all = local + node.byIndex - then?.byIndex;
+      node.localShare = local >= 0 && all > 0 ? local / all : undefined;
     }
     const commitRate = isSame ? perSecond(before.committed, look.committed, seconds) : undefined;
     if (commitRate !== undefined) this.commits = [...this.commits, commitRate].slice(-History.LENGTH);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::overview::{ClusterOverview, state_name};
 use super::problems::problems;
-use crate::wire::quorate::v1::{Problem, StatusResponse};
+use crate::wire::quorate::v1::{LocalReads, Problem, StatusResponse};
 
 /// The state as JSON.
 pub(super) fn to_json(view: &ClusterOverview) -> Value {
@@ -56,9 +56,23 @@ fn status_json(said: &StatusResponse) -> Value {
         "feature_level": said.feature_level,
         "highest_feature_level": said.highest_feature_level,
         "home_region": said.home_region,
+        "local_reads": said.local_reads.as_ref().map(local_reads_json),
         "confirmed_ms": said.confirmed_ms,
         "warnings": said.warnings,
         "warning_codes": said.warning_codes,
+    })
+}
+
+fn local_reads_json(said: &LocalReads) -> Value {
+    let awaited = said.awaited.iter().map(|it| json!({ "node_id": it.node_id, "applied_index": it.applied_index }));
+    json!({
+        "regions": said.regions,
+        "lease_ms": said.lease_ms,
+        "lease_missing_ms": said.lease_missing_ms,
+        "stable_index": said.stable_index,
+        "reads_by_lease": said.reads_by_lease,
+        "reads_by_read_index": said.reads_by_read_index,
+        "awaited": awaited.collect::<Vec<_>>(),
     })
 }
 

@@ -22,9 +22,9 @@ pub(super) const DEMOTE_EXAMPLES: &str = "\
 Examples:
   quorate cluster demote 4
 
-Any node accepts this command. The node keeps its data and still serves every read, but writes no longer wait for it. If \
-it leads, it hands over first. Refused for the last voter, and unless the leader reaches a majority of both the old and \
-the new voters.";
+Any node accepts this command. The node keeps its data and still serves every read, but writes no longer wait for it, \
+unless it holds a read lease. If it leads, it hands over first. Refused for the last voter, and unless the leader reaches a \
+majority of both the old and the new voters.";
 
 pub(super) const REMOVE_EXAMPLES: &str = "\
 Examples:

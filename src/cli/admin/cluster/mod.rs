@@ -3,6 +3,8 @@
 mod dashboard;
 mod join;
 mod json;
+mod lease_holders;
+mod local_reads;
 mod member;
 mod overview;
 mod problems;
@@ -58,6 +60,8 @@ enum ClusterCommand {
     TransferLeader(TransferLeaderArgs),
     /// Set the region that the leader should be in
     HomeRegion(HomeRegionArgs),
+    /// Let the nodes of some regions answer fully consistent reads by themselves; writes wait for them
+    LocalReads(local_reads::LocalReadsArgs),
     /// Raise the feature level once every node runs the new version; this cannot be undone
     Upgrade(UpgradeArgs),
     /// Tell the nodes that their clocks are right after a jump
@@ -73,7 +77,8 @@ enum ClusterCommand {
 impl ClusterArgs {
     /// What an interrupted command leaves behind, and how to continue; `None` if it changes nothing.
     pub fn interruption_hint(&self) -> Option<&'static str> {
-        match self.command {
+        match &self.command {
+            ClusterCommand::LocalReads(regions) if regions.only_shows() => None,
             ClusterCommand::Status(_) | ClusterCommand::RepairTime(time::RepairArgs { dry_run: true }) => None,
             ClusterCommand::Join(_) => Some("the node may continue to join; repeat the command to follow its progress"),
             ClusterCommand::Init
@@ -83,6 +88,7 @@ impl ClusterArgs {
             | ClusterCommand::Unfence(_)
             | ClusterCommand::TransferLeader(_)
             | ClusterCommand::HomeRegion(_)
+            | ClusterCommand::LocalReads(_)
             | ClusterCommand::Upgrade(_)
             | ClusterCommand::ConfirmTime
             | ClusterCommand::RepairTime(_)
@@ -109,6 +115,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
         ClusterCommand::Unfence(fence) => unfence::run(&args.connection, fence).await,
         ClusterCommand::TransferLeader(transfer) => transfer_leader(&args.connection, transfer).await,
         ClusterCommand::HomeRegion(home) => set_home_region(&args.connection, home).await,
+        ClusterCommand::LocalReads(regions) => local_reads::run(&args.connection, regions).await,
         ClusterCommand::Upgrade(level) => upgrade(&args.connection, level).await,
         ClusterCommand::ConfirmTime => time::confirm(&args.connection).await,
         ClusterCommand::RepairTime(repair) => time::repair(&args.connection, repair).await,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::lease_holders::LeaseHolders;
 use crate::api::{divergence, warnings_of};
 use crate::failure::Failure;
 use crate::output::{Output, table};
@@ -206,6 +207,7 @@ impl ClusterOverview {
             rows.add_row(row);
         }
         output.table(&rows)?;
+        LeaseHolders::of(self).print(output)?;
         for warning in self.members.iter().flatten().flat_map(warnings_of) {
             output.line(problem_text(&warning))?;
         }

@@ -29,8 +29,9 @@ if no answering node knows what is committed. HASH covers everything that a memb
 must have the same hash. The exit code is 1 if hashes differ. With --check, it is also 1 if there is no leader or no \
 majority, if the cluster would stop writing without one of its voters, if the endpoints belong to two clusters, if a member \
 does not answer, has lost its data, or \
-is ten seconds behind, if a source has stalled or waits for a confirmation, and for everything that a node warns of. Problems \
-are reported on standard error, each with its runbook, and with --json in `problems`.";
+is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a confirmation, and for everything \
+that a node warns of. Problems are reported on standard error, each with its runbook, and with --json in `problems`. \
+`quorate cluster local-reads --help` explains the table of read leases.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -65,8 +66,8 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 /// Short, so that a member that does not answer does not delay the result.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Shows the state once.
-pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
+/// Asks a member for the members, and then each of them.
+pub(super) async fn survey(connection: &ConnectionArgs) -> Result<ClusterOverview, Failure> {
     let (node, asked) = ask_a_member(connection).await?;
     let answers = join_all(asked.members.iter().map(|member| ask_member(connection, &asked, member)));
     let (answers, mut reported, endpoints) =
@@ -78,7 +79,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
     });
     let unreached = unreached.collect();
     let view = ClusterOverview::new(asked, answers.into_iter().map(Result::ok).collect());
-    let view = view.with_unreached(unreached).with_reported_problems(reported);
+    Ok(view.with_unreached(unreached).with_reported_problems(reported))
+}
+
+/// Shows the state once.
+pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
+    let view = survey(connection).await?;
     let mut output = Output::new();
     if connection.json {
         output.json(&to_json(&view))?;

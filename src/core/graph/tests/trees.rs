@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use super::{Fed, key, plain, rev};
+use super::{Fed, key, plain, qualifiers, rev};
 use crate::graph::RelationSet;
-use crate::model::{SubjectFilter, TupleFilter, TupleKey};
+use crate::model::{SubjectFilter, Tuple, TupleFilter, TupleKey};
 use crate::store::TupleReader;
 
 /// Numbers below `count`, each once, in no order.
@@ -94,4 +94,50 @@ fn wide_groups_stay_in_order_while_they_grow_and_shrink() {
     }
     fed.publish(rev(at + 1));
     agree(&fed, at + 1, &BTreeSet::new(), &what);
+}
+
+#[test]
+fn many_deletions_at_once_leave_what_they_leave_one_by_one() {
+    const COUNT: u64 = 1_500;
+    let tuple = |n: u64| {
+        let text = match n % 3 {
+            0 => format!("doc:wide#viewer@user:n{n}"),
+            1 => format!("doc:n{n}#viewer@user:eve"),
+            _ => format!("doc:n{}#owner@user:n{}", n / 20, n % 20),
+        };
+        Tuple { key: key(&text), qualifiers: qualifiers((n % 4) as u8) }
+    };
+    let shown = |fed: &Fed, at: u64| {
+        let view = fed.view(rev(at));
+        let mut rows = Vec::new();
+        view.all(&mut |row| {
+            rows.push(row.tuple);
+            ControlFlow::Continue(())
+        });
+        (rows, seen_by(&view, &tuple(1).key), fed.writer.size().relationships)
+    };
+    let [mut at_once, mut one_by_one] = [(); 2].map(|()| Fed::new(RelationSet::all()));
+    for fed in [&mut at_once, &mut one_by_one] {
+        mixed(COUNT).for_each(|n| fed.writer.put(rev(1), &tuple(n)).unwrap());
+        fed.publish(rev(1));
+    }
+    let full = at_once.writer.size().relationship_bytes;
+    // Some of each round were deleted before, some never existed, and some are named twice.
+    let rounds: [fn(&u64) -> bool; 4] = [|n| n % 50 == 0, |n| (300..900).contains(n), |n| n % 7 != 0, |_| true];
+    for (at, is_deleted) in (2..).zip(rounds) {
+        let keys: Vec<TupleKey> = mixed(COUNT + 100).chain(0..10).filter(is_deleted).map(|n| tuple(n).key).collect();
+        at_once.writer.delete_all(rev(at), &keys);
+        keys.iter().for_each(|key| one_by_one.writer.delete(rev(at), key));
+        at_once.publish(rev(at));
+        one_by_one.publish(rev(at));
+        assert_eq!(shown(&at_once, at), shown(&one_by_one, at), "at {at}");
+        let view = at_once.view(rev(at));
+        assert!(keys.iter().all(|key| view.lookup(key).unwrap().is_none()), "at {at}");
+    }
+    assert_eq!(at_once.writer.size().relationships, 0);
+    assert!(at_once.writer.size().relationship_bytes * 10 < full, "what is deleted takes nothing");
+    mixed(COUNT).for_each(|n| at_once.writer.put(rev(6), &tuple(n)).unwrap());
+    at_once.publish(rev(6));
+    let view = at_once.view(rev(6));
+    assert!((0..COUNT).map(tuple).all(|tuple| view.lookup(&tuple.key).unwrap() == Some(tuple.qualifiers)));
 }

@@ -11,7 +11,7 @@
 //! missing, or is stored as another row gives it, then it had expired, and it is safe to leave it.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use quorate_core::model::{Qualifiers, StoreId, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind};
 use quorate_runtime::mutants::Mutant;
@@ -26,7 +26,8 @@ const FORMAT: u8 = 1;
 /// The effect of an entry's rows on the relationships of their source.
 #[derive(Debug, Default)]
 pub(super) struct ReferenceCounts {
-    touched: BTreeMap<TupleKey, CountedTuple>,
+    /// Sorted before it is written: the map's order must not leak into the state.
+    touched: HashMap<TupleKey, CountedTuple>,
 }
 
 #[derive(Debug)]
@@ -166,7 +167,9 @@ impl ReferenceCounts {
     ) -> Result<Vec<TupleUpdate>, StoreError> {
         let mut updates = Vec::with_capacity(self.touched.len());
         let mut told = DeleteEvents::at(context.level);
-        for (key, touched) in self.touched {
+        let mut sorted: Vec<_> = self.touched.into_iter().collect();
+        sorted.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        for (key, touched) in sorted {
             let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
             if rows > 1 || touched.was_counted {
                 let record = (rows > 1).then(|| encode(&touched.given));

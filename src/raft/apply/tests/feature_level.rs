@@ -17,11 +17,11 @@ fn at(region: &str) -> Locality {
     Locality { region: PlaceName::new(region).ok(), zone: None }
 }
 
-fn place(node_id: u64, region: &str) -> CommandBody {
+pub(super) fn place(node_id: u64, region: &str) -> CommandBody {
     CommandBody::PlaceNode { node_id, locality: at(region) }
 }
 
-fn members(index: u64, ids: &[u64]) -> Entry {
+pub(super) fn members(index: u64, ids: &[u64]) -> Entry {
     let voters: BTreeSet<u64> = ids.iter().copied().collect();
     let nodes: BTreeMap<u64, NodeAddress> = ids.iter().map(|id| (*id, NodeAddress::default())).collect();
     let membership = openraft::Membership::new(vec![voters], nodes).expect("every voter is a node");

@@ -159,7 +159,10 @@ async fn what_arrived_after_the_last_begun_request_of_a_stopping_node_was_not_do
     assert!(queue.next().await.is_some() && queue.next().await.is_some(), "both were handed over");
     let (reply_with, replies) = mpsc::channel(2);
     tokio::spawn(stream.receive(ReceiverStream::new(replies), CancellationToken::new()));
-    reply_with.send(Ok(StreamReply { number: 1, content: Some(Content::Stopping(true)) })).await.unwrap();
+    reply_with
+        .send(Ok(StreamReply { number: 1, content: Some(Content::Stopping(true)), keeps_order: false }))
+        .await
+        .unwrap();
     assert!(matches!(ignored.await, Err(CallError::NotSent { .. })));
     reply_with.send(Ok(reply(1, Ok(Reply::default())))).await.unwrap();
     assert_eq!(begun.await, Ok(Reply::default()));
@@ -178,7 +181,7 @@ async fn a_stopping_node_ignores_requests_but_not_that_a_caller_gives_up() {
     let mut replies = pin!(replies(first, ReceiverStream::new(requests), stop.clone(), answer).unwrap());
     stop.cancel();
     let told = replies.next().await.unwrap().unwrap();
-    assert_eq!(told, StreamReply { number: 1, content: Some(Content::Stopping(true)) });
+    assert_eq!(told, StreamReply { number: 1, content: Some(Content::Stopping(true)), keeps_order: false });
     arrive.send(Ok(StreamRequest { number: 2, message: Some(message(b"2")) })).await.unwrap();
     arrive.send(Ok(StreamRequest { number: 1, message: None })).await.unwrap();
     let end = tokio::time::timeout(Duration::from_secs(10), replies.next()).await;
@@ -202,6 +205,23 @@ async fn requests_in_flight_are_limited_on_both_sides() {
     let Some(Content::Failure(failure)) = refused.content else { panic!("{refused:?}") };
     assert_eq!((refused.number, failure.code), (REQUESTS_IN_FLIGHT as u64 + 1, Code::FailedPrecondition as i32));
     assert!(replies.next().now_or_never().is_none(), "all others are being worked on");
+}
+
+/// Earlier versions have streams, but not this field.
+#[tokio::test]
+async fn a_stream_keeps_the_order_of_appends_only_if_its_replies_say_so() {
+    for keeps_order in [false, true] {
+        let (stream, queue) = MessageStream::new("a:1".to_owned());
+        let first = stream.enqueue(message(b"1"));
+        assert!(!stream.keeps_order(), "nothing was said yet");
+        let said = stream::iter([Ok(StreamReply { keeps_order, ..reply(1, Ok(Reply::default())) })]);
+        tokio::spawn(stream.receive(said.chain(stream::pending()), CancellationToken::new()));
+        first.await.unwrap();
+        assert_eq!(stream.keeps_order(), keeps_order);
+        drop(queue);
+        assert!(!stream.keeps_order(), "it has ended");
+        assert!(matches!(stream.enqueue(message(b"2")).await, Err(CallError::NotSent { .. })));
+    }
 }
 
 #[tokio::test]

@@ -43,6 +43,7 @@ pub(super) fn conforms<S: StateStore, G>(make: impl Fn() -> (S, G)) {
         ("revisions are bounded", writes::revisions_are_bounded),
         ("history expires", writes::history_expires),
         ("a batch reads itself", writes::batch_reads_itself),
+        ("a batch reads many deletions", writes::batch_reads_many_deletions),
         ("an abandoned batch leaves nothing", writes::abandoned_batch),
         ("meta is replaced", writes::meta_is_replaced),
         ("requests are remembered until they are forgotten", writes::requests_are_remembered),

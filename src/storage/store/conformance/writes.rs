@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use quorate_core::model::{
     Error, ErrorCode, Language, ModelUlid, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, TimestampMs,
+    Tuple,
 };
 
 use super::{STORE, all, change, changes, keep, key, put, request, rev, write};
@@ -137,6 +138,29 @@ pub(super) fn batch_reads_itself<S: StateStore>(store: &S) {
     assert_eq!(at(2), ["doc:b#viewer@user:x", "doc:c#viewer@user:x"]);
     assert_eq!(at(3), ["doc:a#viewer@user:x", "doc:b#viewer@user:x", "doc:c#viewer@user:x"]);
     assert_eq!(at(4), at(3));
+}
+
+pub(super) fn batch_reads_many_deletions<S: StateStore>(store: &S) {
+    let names = ["read", "unread", "fetched", "again", "stays"].map(|name| format!("doc:{name}#viewer@user:x"));
+    let [read, unread, fetched, again, stays] = names.each_ref().map(|name| key(name));
+    write(store, 1, &names.each_ref().map(String::as_str));
+    let mut batch = store.batch();
+    assert!(batch.lookup(STORE, &read).unwrap().is_some());
+    batch.delete_all(STORE, rev(2), vec![unread.clone(), read.clone(), again.clone()]).unwrap();
+    assert_eq!(batch.lookup(STORE, &read).unwrap(), None);
+    batch.put(STORE, rev(3), &Tuple::unqualified(again.clone())).unwrap();
+    assert_eq!(batch.lookup(STORE, &unread).unwrap(), None);
+    batch.delete_all(STORE, rev(4), vec![fetched.clone()]).unwrap();
+    batch.fetch(&mut [(STORE, &fetched), (STORE, &stays)].into_iter()).unwrap();
+    let keys = [read, unread, fetched, again, stays];
+    let in_batch = keys.each_ref().map(|key| batch.lookup(STORE, key).unwrap().is_some());
+    batch.commit(rev(4)).unwrap();
+    let shown = |at| {
+        let view = store.view(STORE, rev(at)).unwrap();
+        keys.each_ref().map(|key| view.tuples().lookup(key).unwrap().is_some())
+    };
+    assert_eq!([in_batch, shown(4)], [[false, false, false, true, true]; 2]);
+    assert_eq!([shown(1), shown(2)], [[true; 5], [false, false, true, false, true]]);
 }
 
 pub(super) fn abandoned_batch<S: StateStore>(store: &S) {

@@ -32,12 +32,11 @@ use super::{
 pub struct RocksBatch<'a> {
     generation: Arc<DatabaseInstance>,
     batch: WriteBatch,
-    /// Keys and values of the tuples in both orders. They are sorted before they are written: the engine then finds the
-    /// place of each key near the place of the previous key.
-    by_resource: Vec<(Vec<u8>, Vec<u8>)>,
-    by_subject: Vec<(Vec<u8>, Vec<u8>)>,
+    versions: [TupleVersions; 2],
     /// Tuples read and written so far. Looked up, never iterated: the map's order cannot leak into the state.
     tuples: HashMap<StoreId, HashMap<TupleKey, Option<LiveVersion>>>,
+    /// Deleted tuples that `tuples` may lack. They are added before the batch reads the engine again, which is rare.
+    deleted: Vec<(StoreId, Arc<Vec<TupleKey>>)>,
     schemas: BTreeMap<StoreId, Revision>,
     models: BTreeSet<(StoreId, ModelUlid)>,
     counters: BTreeMap<StoreId, Vec<Counter>>,
@@ -57,6 +56,45 @@ pub struct RocksBatch<'a> {
     permit: WriterPermit<'a>,
 }
 
+/// The new versions of tuples, with keys in one order.
+struct TupleVersions {
+    order: ScanOrder,
+    /// Keys and values, one after the other.
+    bytes: Vec<u8>,
+    /// Where each key begins, where its value begins, and where that ends.
+    bounds: Vec<[usize; 3]>,
+}
+
+impl TupleVersions {
+    fn new(order: ScanOrder) -> Self {
+        Self { order, bytes: Vec::new(), bounds: Vec::new() }
+    }
+
+    /// Adds a version with `value` for each of `keys`.
+    fn add(&mut self, store: StoreId, at: Revision, keys: &[TupleKey], value: &[u8]) {
+        const USUAL_KEY_BYTES: usize = 64;
+        self.bytes.reserve(keys.len() * (USUAL_KEY_BYTES + value.len()));
+        self.bounds.extend(keys.iter().map(|key| {
+            let begin = self.bytes.len();
+            keys::append_tuple_key(&mut self.bytes, store, self.order, key, at);
+            self.bytes.extend_from_slice(value);
+            [begin, self.bytes.len() - value.len(), self.bytes.len()]
+        }));
+    }
+
+    /// Writes them in the order of their keys: the engine then finds the place of each near that of the previous one.
+    fn write(self, generation: &DatabaseInstance, batch: &mut WriteBatch) {
+        let Self { order, bytes, mut bounds } = self;
+        let key = |[begin, value, _]: &[usize; 3]| &bytes[*begin..*value];
+        // A stable sort: of two writes to one key, the later one counts.
+        bounds.sort_by(|a, b| key(a).cmp(key(b)));
+        let family = generation.handle(Family::of_tuples(order));
+        for [begin, value, end] in bounds {
+            batch.put_cf(family, &bytes[begin..value], &bytes[value..end]);
+        }
+    }
+}
+
 impl<'a> RocksBatch<'a> {
     pub(super) fn new(generation: Arc<DatabaseInstance>, permit: WriterPermit<'a>) -> Self {
         let order = WriteOrder::above(generation.retained());
@@ -71,9 +109,9 @@ impl<'a> RocksBatch<'a> {
         Self {
             generation,
             batch,
-            by_resource: Vec::new(),
-            by_subject: Vec::new(),
+            versions: [ScanOrder::ByResource, ScanOrder::BySubject].map(TupleVersions::new),
             tuples,
+            deleted: Vec::new(),
             schemas,
             models: BTreeSet::new(),
             counters,
@@ -97,10 +135,18 @@ impl<'a> RocksBatch<'a> {
         what: Option<&Qualifiers>,
         time: Option<TimestampMs>,
     ) -> Result<(), StoreError> {
+        self.add_versions(store, at, std::slice::from_ref(key), &values::encode_version(what, time)?);
+        self.remember(store, at, key, what);
+        Ok(())
+    }
+
+    fn add_versions(&mut self, store: StoreId, at: Revision, keys: &[TupleKey], value: &[u8]) {
         self.order.note(at);
-        let value = values::encode_version(what, time)?;
-        self.by_resource.push((keys::tuple_key(store, ScanOrder::ByResource, key, at), value.clone()));
-        self.by_subject.push((keys::tuple_key(store, ScanOrder::BySubject, key, at), value));
+        self.versions.iter_mut().for_each(|versions| versions.add(store, at, keys, value));
+    }
+
+    /// Notes a new version in `tuples`, and in the index of expirations.
+    fn remember(&mut self, store: StoreId, at: Revision, key: &TupleKey, what: Option<&Qualifiers>) {
         let tuples = self.tuples.entry(store).or_default();
         let known = tuples.get_mut(key);
         if self.expirations {
@@ -122,7 +168,21 @@ impl<'a> RocksBatch<'a> {
             Some(own) => *own = live,
             None => drop(tuples.insert(key.clone(), live)),
         }
-        Ok(())
+    }
+
+    fn known(&self, store: StoreId, key: &TupleKey) -> Option<&Option<LiveVersion>> {
+        self.tuples.get(&store)?.get(key)
+    }
+
+    /// Adds `deleted` to `tuples`. Whatever is there already is as new, or newer.
+    fn remember_deleted(&mut self) {
+        for (store, keys) in self.deleted.drain(..) {
+            let tuples = self.tuples.entry(store).or_default();
+            tuples.reserve(keys.len());
+            for key in keys.iter() {
+                tuples.entry(key.clone()).or_default();
+            }
+        }
     }
 }
 
@@ -139,6 +199,7 @@ pub(super) fn meta_record(key: MetaKey) -> MetaRecord {
         MetaKey::Sources => MetaRecord::Sources,
         MetaKey::Points => MetaRecord::Points,
         MetaKey::UnawaitedPoints => MetaRecord::UnawaitedPoints,
+        MetaKey::ReadLeases => MetaRecord::ReadLeases,
     }
 }
 
@@ -171,7 +232,10 @@ impl ModelBatch for RocksBatch<'_> {
 
 impl StateBatch for RocksBatch<'_> {
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError> {
-        if let Some(own) = self.tuples.get(&store).and_then(|tuples| tuples.get(key)) {
+        if !self.deleted.is_empty() && self.known(store, key).is_none() {
+            self.remember_deleted();
+        }
+        if let Some(own) = self.known(store, key) {
             return Ok(own.clone());
         }
         let found = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
@@ -208,8 +272,8 @@ impl StateBatch for RocksBatch<'_> {
     }
 
     fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
-        let known = |store, key| self.tuples.get(&store).is_some_and(|tuples| tuples.contains_key(key));
-        let wanted: Vec<_> = keys.filter(|&(store, key)| !known(store, key)).collect();
+        self.remember_deleted();
+        let wanted: Vec<_> = keys.filter(|&(store, key)| self.known(store, key).is_none()).collect();
         let Some((first, _)) = wanted.first() else { return Ok(()) };
         // The tuples nearly always belong to one store.
         self.tuples.entry(*first).or_default().reserve(wanted.len());
@@ -292,6 +356,22 @@ impl StateBatch for RocksBatch<'_> {
     fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
         self.write(store, at, key, None, None)?;
         self.permit.note(store, at, || StoreChange::Delete(key.clone()));
+        Ok(())
+    }
+
+    fn delete_all(&mut self, store: StoreId, at: Revision, keys: Vec<TupleKey>) -> Result<(), StoreError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        self.add_versions(store, at, &keys, &values::encode_version(None, None)?);
+        for key in &keys {
+            if self.known(store, key).is_some() {
+                self.remember(store, at, key, None);
+            }
+        }
+        let keys = Arc::new(keys);
+        self.permit.note(store, at, || StoreChange::DeleteAll(Arc::clone(&keys)));
+        self.deleted.push((store, keys));
         Ok(())
     }
 
@@ -405,15 +485,8 @@ impl StateBatch for RocksBatch<'_> {
 
     fn commit(mut self, applied: Revision) -> Result<(), StoreError> {
         let retained = self.order.finish(applied);
-        for (family, mut versions) in
-            [(Family::TuplesByResource, self.by_resource), (Family::TuplesBySubject, self.by_subject)]
-        {
-            // A stable sort: of two writes to one key, the later one counts.
-            versions.sort_by(|(a, _), (b, _)| a.cmp(b));
-            let family = self.generation.handle(family);
-            for (key, value) in &versions {
-                self.batch.put_cf(family, key, value);
-            }
+        for versions in self.versions {
+            versions.write(&self.generation, &mut self.batch);
         }
         let meta = self.generation.handle(Family::Meta);
         self.batch.put_cf(meta, MetaRecord::AppliedRevision.key(), values::encode_revision(applied));

@@ -65,6 +65,7 @@ pub(super) enum MetaRecord {
     Sources = 12,
     UnawaitedPoints = 13,
     WriteTimes = 14,
+    ReadLeases = 15,
 }
 
 impl MetaRecord {
@@ -230,6 +231,15 @@ pub(super) fn decode_names(order: ScanOrder, tuple: &[u8]) -> Result<TupleNames<
     }
 }
 
+/// The relation in a tuple's key without the version, for much less than [`decode_names`]; `None` if it is invalid.
+pub(super) fn relation_of(order: ScanOrder, tuple: &[u8]) -> Option<&[u8]> {
+    let position = match order {
+        ScanOrder::ByResource => 2,
+        ScanOrder::BySubject => 4,
+    };
+    tuple.get(STORE_BYTES..)?.split(|byte| *byte == SEPARATOR).nth(position)
+}
+
 /// The store at the beginning of a key.
 pub(super) fn store_of(key: &[u8]) -> Result<StoreId, StoreError> {
     match key.split_first_chunk::<STORE_BYTES>() {
@@ -242,6 +252,13 @@ pub(super) fn store_of(key: &[u8]) -> Result<StoreId, StoreError> {
 #[must_use]
 pub fn tuple_key(store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision) -> Vec<u8> {
     tuple_prefix(store, order, TupleNames::of(key)).version(at)
+}
+
+/// Appends [`tuple_key`] to `bytes`.
+pub(super) fn append_tuple_key(bytes: &mut Vec<u8>, store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision) {
+    let mut prefix = Prefix { bytes: std::mem::take(bytes) };
+    prefix.bytes.extend_from_slice(&store.get().to_be_bytes());
+    *bytes = TupleNames::of(key).in_order(order).into_iter().fold(prefix, Prefix::name).version(at);
 }
 
 /// Decodes the tuple and the revision in a key from [`tuple_key`]; [`StoreError::Corrupt`] if the key is invalid.

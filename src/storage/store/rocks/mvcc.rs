@@ -19,9 +19,26 @@ const STEPS_BEFORE_SEEK: u32 = 8;
 
 pub(super) type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, Database>;
 
-/// A callback for each live tuple, with its names, revision and qualifiers.
-pub(super) type Visit<'a> =
-    dyn FnMut(TupleNames<'_>, Revision, &Qualifiers) -> Result<ControlFlow<()>, StoreError> + 'a;
+/// A callback for the version of each tuple that a revision shows.
+pub(super) type Visit<'a> = dyn FnMut(StoredVersion<'_>) -> Result<ControlFlow<()>, StoreError> + 'a;
+
+/// A version as it is stored, which may be a tombstone. A wide scan passes most versions without decoding them.
+#[derive(Clone, Copy)]
+pub(super) struct StoredVersion<'a> {
+    pub(super) order: ScanOrder,
+    /// The key without the version.
+    pub(super) tuple: &'a [u8],
+    pub(super) at: Revision,
+    value: &'a [u8],
+}
+
+impl<'a> StoredVersion<'a> {
+    /// The names and qualifiers of the tuple; `None` for a tombstone.
+    pub(super) fn live(self) -> Result<Option<(TupleNames<'a>, Qualifiers)>, StoreError> {
+        let Some(qualifiers) = values::decode_tuple(keys::place(self.order), self.value)? else { return Ok(None) };
+        Ok(Some((keys::decode_names(self.order, self.tuple)?, qualifiers)))
+    }
+}
 
 /// The newest version of an existing tuple: its revision and qualifiers.
 pub(super) type LiveVersion = (Revision, Qualifiers);
@@ -144,7 +161,7 @@ pub(super) fn newest_counters(db: &Database, store: StoreId, revision: Revision)
     Ok(newest_version(db, Family::Counters, store, revision, read)?.unwrap_or_default())
 }
 
-/// Visits the live tuples at `revision` whose keys begin with `within`, from the current position of `iterator` on.
+/// Visits the versions at `revision` whose keys begin with `within`, from the current position of `iterator` on.
 /// Stops behind a tuple when `rows` keys were read.
 pub(super) fn pass(
     iterator: &mut RawIterator<'_>,
@@ -177,9 +194,7 @@ pub(super) fn pass(
         } else if at > revision {
             revision
         } else {
-            if let Some(qualifiers) = values::decode_tuple(keys::place(order), value)?
-                && visit(keys::decode_names(order, tuple)?, at, &qualifiers)?.is_break()
-            {
+            if visit(StoredVersion { order, tuple, at, value })?.is_break() {
                 return Ok(ScanEnd::Enough);
             }
             decided.clear();

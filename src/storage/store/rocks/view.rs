@@ -29,7 +29,7 @@ use super::super::{
 use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::keys::{Prefix, TupleNames};
-use super::mvcc::{ScanEnd, SeekRange, Visit};
+use super::mvcc::{ScanEnd, SeekRange, StoredVersion, Visit};
 use super::options::Family;
 use super::pins::Pin;
 use super::shared_iterator::SharedIterator;
@@ -69,7 +69,7 @@ impl RocksView {
         &self.generation
     }
 
-    /// Visits the live tuples at the view's revision whose keys begin with `within`, from `from` on. Stops behind a
+    /// Visits the versions at the view's revision whose keys begin with `within`, from `from` on. Stops behind a
     /// tuple when `rows` keys were read, and returns that tuple's key.
     fn walk(
         &self,
@@ -327,7 +327,7 @@ impl TupleReader for RocksReader<'_> {
         if prefix.end().is_some_and(|end| *from >= *end) {
             return Ok(None);
         }
-        let last = self.walk(order, &prefix, span, from, rows, &mut matching(order, filter, visit))?;
+        let last = self.walk(order, &prefix, span, from, rows, &mut matching(filter, visit))?;
         last.map(|tuple| keys::decode_names(order, &tuple)?.to_key(order)).transpose()
     }
 
@@ -340,7 +340,7 @@ impl TupleReader for RocksReader<'_> {
         let order = ScanOrder::for_filter(filter);
         let (prefix, SeekRange::OneGroup) = narrowest(self.view.store(), order, filter) else { return Ok(false) };
         let mut seeker = self.take(order);
-        let visit = &mut matching(order, filter, visit);
+        let visit = &mut matching(filter, visit);
         // If the iterator stops early, the caller can do without the result.
         let passed = seeker.pass(prefix.bytes(), self.view.revision(), &prefix, rows, visit)?;
         self.keep(seeker);
@@ -351,14 +351,15 @@ impl TupleReader for RocksReader<'_> {
 /// Wraps a visitor of subjects as a visitor of tuples.
 fn subject_rows(
     visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>,
-) -> impl FnMut(TupleNames<'_>, Revision, &Qualifiers) -> Result<ControlFlow<()>, StoreError> {
-    move |names, _, qualifiers| {
+) -> impl FnMut(StoredVersion<'_>) -> Result<ControlFlow<()>, StoreError> {
+    move |version| {
+        let Some((names, qualifiers)) = version.live()? else { return Ok(ControlFlow::Continue(())) };
         Ok(visit(SubjectRow {
             subject_type: names.subject_type,
             subject_id: names.subject_id,
             known_id: None,
             subject_relation: Some(names.subject_relation).filter(|name| !name.is_empty()),
-            qualifiers,
+            qualifiers: &qualifiers,
         }))
     }
 }
@@ -406,16 +407,22 @@ fn matches(filter: &TupleFilter, names: TupleNames<'_>) -> bool {
 
 /// Wraps `visit` so that it is called only for tuples that match `filter`.
 pub(super) fn matching(
-    order: ScanOrder,
     filter: &TupleFilter,
     visit: &mut dyn FnMut(TupleRow) -> ControlFlow<()>,
-) -> impl FnMut(TupleNames<'_>, Revision, &Qualifiers) -> Result<ControlFlow<()>, StoreError> {
-    move |names, written_at, qualifiers| {
-        let fits = matches(filter, names) && filter.traits.as_ref().is_none_or(|traits| traits.matches(qualifiers));
+) -> impl FnMut(StoredVersion<'_>) -> Result<ControlFlow<()>, StoreError> {
+    move |version @ StoredVersion { order, tuple, at: written_at, .. }| {
+        // A filter by type and relation passes all other relations of the type.
+        if let Some(wanted) = &filter.relation
+            && keys::relation_of(order, tuple).is_some_and(|relation| relation != wanted.as_str().as_bytes())
+        {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let Some((names, qualifiers)) = version.live()? else { return Ok(ControlFlow::Continue(())) };
+        let fits = matches(filter, names) && filter.traits.as_ref().is_none_or(|traits| traits.matches(&qualifiers));
         if !fits {
             return Ok(ControlFlow::Continue(()));
         }
-        let tuple = Tuple { key: names.to_key(order)?, qualifiers: qualifiers.clone() };
+        let tuple = Tuple { key: names.to_key(order)?, qualifiers };
         Ok(visit(TupleRow { tuple, written_at }))
     }
 }

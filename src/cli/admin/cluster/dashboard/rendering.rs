@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::rates::{ClusterRates, NodeRates};
 use crate::api::ProblemKind;
+use crate::cluster::lease_holders::LeaseHolders;
 use crate::cluster::overview::{ClusterOverview, problem_text, short_hash, state_name};
 use crate::cluster::problems::problems;
 use crate::wire::quorate::v1::status_response::State;
@@ -89,6 +90,7 @@ pub(super) fn picture(
     ]));
     let elections = if pace.elections > 0 { Tone::Warning } else { Tone::Plain };
     lines.push(Line::new(elections, format!("elections seen {}", pace.elections)));
+    lines.extend(LeaseHolders::of(view).summary().map(|summary| Line::new(Tone::Plain, summary)));
     if let Some(divergence) = view.divergence() {
         lines.push(Line::new(Tone::Bad, divergence));
     }

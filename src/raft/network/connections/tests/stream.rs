@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
-use openraft::ChangeMembers;
+use openraft::impls::leader_id_std::LeaderId;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::vote::RaftLeaderId as _;
+use openraft::{ChangeMembers, EntryPayload};
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, TlsFiles};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
@@ -16,6 +19,7 @@ use tower::Service as _;
 
 use crate::network::connections::*;
 use crate::network::envelope::MessageKind;
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::testing::lone_member;
 use crate::{NodeAddress, PeerServer, Replica, codec};
 
@@ -139,6 +143,38 @@ async fn a_node_without_streams_gets_calls_for_a_minute() {
     *line.stream.lock() = StreamState::Unsupported(before);
     member.ask(&connections, member.question()).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 5));
+    member.replica.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accepted() {
+    let member = Member::start(None).await;
+    let connections = Connections::new(None);
+    let mut last = member.replica.metrics().last_applied.unwrap();
+    let term = last.leader_id.term + 1;
+    // The next entry of a later leader.
+    let mut append = || {
+        let log_id = LogId { leader_id: LeaderId::new(term, 2).to_committed(), index: last.index + 1 };
+        let request = AppendEntriesRequest::<TypeConfig> {
+            vote: Vote::new_committed(term, 2),
+            prev_log_id: Some(std::mem::replace(&mut last, log_id)),
+            entries: vec![Entry { log_id, payload: EntryPayload::Blank }],
+            leader_commit: None,
+        };
+        Envelope { from: 2, kind: MessageKind::Append as u32, payload: codec::encode(&request), ..member.question() }
+    };
+    member.ask(&connections, member.question()).await.unwrap();
+    assert!(connections.ordered_stream(&member.address).is_none(), "the log has a stream of its own");
+    connections.call(Rpc::Raft, &member.address, member.question()).await.unwrap();
+    let stream = connections.ordered_stream(&member.address).expect("the node has said that it keeps the order");
+    let replies = join_all((0..250).map(|_| stream.enqueue(append())));
+    for reply in tokio::time::timeout(LIMIT, replies).await.expect("all are answered") {
+        let response: AppendEntriesResponse<TypeConfig> = codec::decode(&reply.unwrap().payload).unwrap();
+        assert!(response.is_success(), "{response}");
+    }
+    let line = connections.line(TrafficClass::Log, &member.address).unwrap();
+    line.state.lock().owing_since = monotonic().checked_sub(LONG_SILENCE);
+    assert!(connections.ordered_stream(&member.address).is_none(), "a silent connection is left to be replaced");
     member.replica.shutdown().await;
 }
 

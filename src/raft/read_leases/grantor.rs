@@ -1,0 +1,206 @@
+//! The leader's part: it grants leases, learns what the holders have applied, tells all members the stable index, and fences
+//! holders whose leases have ended.
+//!
+//! Invariant: a holder stops counting only when the entry that fences it is applied, and that entry is valid in this term only.
+//! So a deposed leader that does not know it yet makes nothing stable that is not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::enforcement::{HolderRegistration, LeaseGrantor, LeaseRefusal, READ_LEASE, ReadLeaseRule};
+use quorate_core::model::Revision;
+use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_warn;
+use quorate_runtime::telemetry::METRICS;
+use tokio::time::{sleep, timeout};
+
+use super::applied_history::AppliedHistory;
+use super::messages::{LeaseMessage, RenewalAnswer};
+use super::notifier::keep_informed;
+use super::{CALL_TIMEOUT, HolderProgress, HolderStatus, RETRY_PAUSE, ReadLeases};
+use crate::apply::{HolderRecord, HolderTable};
+use crate::attempt::Attempt;
+use crate::propose::Unattended;
+use crate::{ChangeReadLeases, CommandBody};
+
+/// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
+/// and for the entry that fences.
+pub(super) const MAX_LAG: Duration = Duration::from_secs(1);
+/// Time limit for fencing a holder, before it is proposed again.
+const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The holders as the leader of a term knows them.
+#[derive(Default)]
+pub(super) struct GrantorState {
+    leases: LeaseGrantor,
+    /// The table that `leases` was last updated from.
+    table: Arc<HolderTable>,
+    history: AppliedHistory,
+    /// The last term in which this node is known to have applied all entries of earlier ones.
+    caught_up_in: Option<u64>,
+}
+
+impl ReadLeases {
+    /// Runs `with` on the state of this term, and then updates the stable index; `None` if this node does not lead.
+    fn as_leader<T>(&self, with: impl FnOnce(&mut GrantorState, Duration) -> T) -> Option<T> {
+        // All is read under the lock, so that the state never goes back; and the index before the table, which is never behind.
+        let mut state = self.grantor.lock();
+        let term = self.node.leader.leads_in()?;
+        let applied = self.applied();
+        let table = self.table();
+        let now = monotonic().saturating_duration_since(self.begun);
+        if state.leases.term() != term || !Arc::ptr_eq(&state.table, &table) {
+            state.leases.follow(term, table.registered().map(|(holder, _)| holder), now);
+            state.table = table;
+        }
+        // What this process held before it led delays no write, even until its release is committed.
+        let GrantorState { leases, table, .. } = &mut *state;
+        for (own, _) in table.registered().filter(|(_, holder)| holder.process == self.node.peers.process()) {
+            leases.report(own.instance, applied.index());
+        }
+        state.history.record(applied, now);
+        let result = with(&mut state, now);
+        self.node.stable.raise(Revision::new(state.leases.stable(applied.index())));
+        Some(result)
+    }
+
+    /// Records what a holder has applied. Returns whether this node leads, and knows the holder.
+    pub(super) fn record_report(&self, instance: u64, applied: Revision) -> bool {
+        self.as_leader(|state, _| state.leases.report(instance, applied.index())) == Some(true)
+    }
+
+    /// Decides about a request for a lease.
+    pub(super) async fn grant(&self, instance: u64, applied: Revision) -> RenewalAnswer {
+        self.try_grant(instance, applied).await.unwrap_or(RenewalAnswer::NotNow)
+    }
+
+    async fn try_grant(&self, instance: u64, applied: Revision) -> Option<RenewalAnswer> {
+        let (term, arrived, is_caught_up) = self.as_leader(|state, now| {
+            state.leases.report(instance, applied.index());
+            let term = state.leases.term();
+            (term, now, state.caught_up_in == Some(term))
+        })?;
+        let floor = if ReadLeaseRule::Confirmed.holds() {
+            self.node.proposer.confirmation().confirm().await.ok()?
+        } else {
+            self.applied()
+        };
+        // An earlier leader may have fenced the holder. Fences of this term are known before they are proposed, so later grants
+        // need not wait for apply: an entry that takes long would cost every holder its registration.
+        if !is_caught_up && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await {
+            return None;
+        }
+        let granted = self.as_leader(|state, now| {
+            state.caught_up_in = state.caught_up_in.max(Some(term));
+            let due = state.history.older_than(MAX_LAG, now);
+            let is_confirmed = state.leases.term() == term;
+            // The registration may have been committed during the round. Entries before it are stable without this holder.
+            let registered_at = state.table.holders.get(&instance).map_or(floor, |holder| holder.registered_at);
+            state.leases.grant(instance, arrived, is_confirmed, due.index()).map(|()| floor.max(registered_at))
+        })?;
+        Some(match granted {
+            Ok(floor) => RenewalAnswer::Granted { floor },
+            Err(LeaseRefusal::NotConfirmed | LeaseRefusal::Behind) => RenewalAnswer::NotNow,
+            Err(LeaseRefusal::Fenced) => RenewalAnswer::Fenced,
+        })
+    }
+
+    /// The holders with their progress; `None` if this node does not lead.
+    pub(super) fn holders_as_leader(&self) -> Option<Vec<HolderStatus>> {
+        self.as_leader(|state, now| {
+            let status = |(holder, record): (HolderRegistration, &HolderRecord)| {
+                let applied = Revision::new(state.leases.reported(holder));
+                let delay = state.history.age_of_next(applied, now);
+                let progress = HolderProgress { applied, lease_left: state.leases.remainder(holder, now), delay };
+                HolderStatus { node_id: record.node_id, registered_at: record.registered_at, progress: Some(progress) }
+            };
+            state.table.registered().map(status).collect()
+        })
+    }
+
+    /// Asks a member that is about to be removed to release its lease. If it does not, the lease is waited out.
+    pub(crate) async fn dismiss(&self, node_id: u64) {
+        if node_id != self.node.peers.me().node_id && self.table().names(&self.settings(), node_id) {
+            let _: Option<bool> = self.call(node_id, LeaseMessage::Resign).await;
+        }
+    }
+
+    /// Does the leader's work whenever this node leads and there are holders, until Raft ends.
+    pub(super) async fn run_grantor(self: Arc<Self>) {
+        let (mut leader, mut table) = (self.node.leader.clone(), self.node.table.clone());
+        loop {
+            let is_empty = table.borrow().holders.is_empty();
+            let is_needed = !is_empty && leader.leads();
+            let lives = tokio::select! {
+                biased;
+                lives = leader.changed() => lives,
+                lives = async { table.wait_for(|table| table.holders.is_empty() != is_empty).await.is_ok() } => lives,
+                () = self.lead_holders(), if is_needed => false,
+            };
+            if !lives {
+                return;
+            }
+        }
+    }
+
+    /// The leader's work for the current members. Ends only with the state machine.
+    async fn lead_holders(self: &Arc<Self>) {
+        let me = self.node.peers.me().node_id;
+        let others = self.node.leader.members().into_iter().filter(|member| *member != me);
+        let announcing = join_all(others.map(|member| {
+            let tell = move |index| async move { self.call(member, LeaseMessage::Stable(index)).await == Some(true) };
+            keep_informed(self.node.stable.announced(), |index| *index, tell)
+        }));
+        tokio::select! {
+            biased;
+            () = self.follow_applied() => {}
+            _ = futures::future::join(self.fence_silent(), announcing) => {}
+        }
+    }
+
+    /// Updates the stable index with each applied entry: a holder may have reported it already, or be fenced by it.
+    async fn follow_applied(&self) {
+        let mut applied = self.node.applied.clone();
+        loop {
+            self.as_leader(|_, _| ());
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Fences each holder as soon as its lease has certainly ended, also if no write waits: the next one need not.
+    async fn fence_silent(self: &Arc<Self>) {
+        loop {
+            let found = self.as_leader(|state, now| {
+                let silent = state.leases.give_up_silent(now);
+                let with_node =
+                    |holder: HolderRegistration| Some((holder, state.table.holders.get(&holder.instance)?.node_id));
+                let silent: Vec<_> = silent.into_iter().filter_map(with_node).collect();
+                (state.leases.term(), silent, state.leases.next_expiry(now))
+            });
+            let pause = match found {
+                // A holder that registers meanwhile has more time than all others.
+                Some((_, silent, expiry)) if silent.is_empty() => expiry.unwrap_or(READ_LEASE),
+                Some((term, silent, _)) => {
+                    // The entry that fences the last holder ends this task, before its proposal is answered.
+                    let fence = |(holder, node_id)| Unattended::new(Arc::clone(self).fence(holder, node_id, term));
+                    join_all(silent.into_iter().map(fence)).await;
+                    RETRY_PAUSE
+                }
+                None => RETRY_PAUSE,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn fence(self: Arc<Self>, HolderRegistration { instance, at }: HolderRegistration, node_id: u64, term: u64) {
+        let body = CommandBody::from(ChangeReadLeases::GiveUp { instance, registered_at: Revision::new(at), term });
+        let proposed = timeout(FENCING_TIMEOUT, self.node.proposer.propose_here(rand::random(), body)).await;
+        if matches!(proposed, Ok(Attempt::Applied(applied)) if applied.outcome.refusal().is_none()) {
+            METRICS.local_reads.given_up.inc();
+            log_warn!(member = node_id, "a holder of a read lease was silent or behind; writes no longer wait for it");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Names the regions with local reads. Their nodes take and release their leases by themselves, when they apply the entry.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, limits};
+
+use crate::{ChangeReadLeases, FeatureLevel, Propose as _, Replica};
+
+impl Replica {
+    /// Replaces the regions whose nodes hold read leases; none ends local reads. Returns whether that changed anything.
+    pub async fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> Result<bool, Error> {
+        let unchanged = |error: Error| {
+            Error { message: format!("nothing was changed: {}", error.message), ..error }.with_effect(Effect::None)
+        };
+        let refused = |code, why: String| Err(unchanged(Error::new(code, why)));
+        if regions.len() > limits::LOCAL_READ_REGIONS {
+            let (count, limit) = (regions.len(), limits::LOCAL_READ_REGIONS);
+            return refused(ErrorCode::InvalidArgument, format!("{count} regions are named, but the limit is {limit}"));
+        }
+        self.catch_up(deadline).await.map_err(unchanged)?;
+        let settings = self.settings();
+        let (level, needed) = (settings.level, FeatureLevel::LOCAL_READS);
+        if level < needed {
+            let why = format!(
+                "local reads need feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
+            );
+            return refused(ErrorCode::WrongState, why);
+        }
+        let table = self.read_leases().table();
+        // A region that has lost its last member does not stand in the way of a change to the others.
+        let members = self.leader().members();
+        let is_empty = |region: &&PlaceName| !members.iter().any(|id| settings.region_of(*id) == Some(*region));
+        if let Some(region) = regions.difference(&table.regions).find(is_empty) {
+            return refused(ErrorCode::WrongState, format!("no member is in region {region}; see `node.region`"));
+        }
+        let changed = table.regions != regions;
+        let body = self.authored(ChangeReadLeases::SetRegions { regions }.into());
+        match self.proposer().propose(body, deadline).await?.outcome.refusal() {
+            Some(refusal) => refused(ErrorCode::WrongState, format!("the cluster refused it: {refusal:?}")),
+            None => Ok(changed),
+        }
+    }
+}
