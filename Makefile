@@ -143,7 +143,7 @@ test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
 	cargo test --locked --workspace --lib --test integration -- --ignored $(CONFORMANCE_TESTS)
 else
-	@echo "ignored: the tests with SpiceDB's case files; docs/contributing.md says how to get these"
+	@echo "ignored: the tests with SpiceDB's case files; CONTRIBUTING.md says how to get these"
 endif
 
 test-clusters: packages-test
@@ -287,19 +287,19 @@ soak: packages-chaos
 failover: packages-bench
 	cargo build --locked --release
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/failover.py "$(CARGO_TARGET_DIR)/release/quorate" --times $(TIMES) \
-		--election-ms $(ELECTION_MS) --write docs/performance.md
+		--election-ms $(ELECTION_MS) --write docs/reference/performance.md
 
 ## distance: what each round trip between voters costs, how long a failover takes, and whether writes and linearizable reads under
 ## load take little more than their round trip, beside etcd's; as root; writes its tables
 distance: packages-test
 	cargo build --locked --release
-	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/regions.md
-	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/regions.md
+	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/operate/regions.md
+	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/operate/regions.md
 
 ## overload: more load than a cluster can serve, and hostile clients; writes its tables
 overload: packages-bench
 	cargo build --locked --release
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/overload.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md \
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/overload.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md \
 		$(OVERLOAD)
 
 ## connector: what a connector to PostgreSQL keeps up with: ten million rows at first, then 20,000 changed rows a second
@@ -315,7 +315,7 @@ scim: packages
 ## edges: how much longer writes take that wait for enforcement points, and what a check costs an edge; writes its table
 edges: packages-bench
 	cargo build --locked --release
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md $(EDGES)
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(EDGES)
 
 ## tokens: what a check costs with a token, beside one with a key
 tokens: packages-bench
@@ -331,7 +331,7 @@ trail: packages-bench
 ## writes its table
 growth: packages-bench
 	cargo build --locked --release
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## size: `make growth`, and then what a hundred million relationships cost one node, beside a million
 size: growth
@@ -340,11 +340,11 @@ size: growth
 ## bench-etcd: compare writes and linearizable reads with etcd's; writes its table
 bench-etcd: packages-bench
 	cargo build --locked --release
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/etcd.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/etcd.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
-## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/performance.md
+## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/reference/performance.md
 bench: bench-etcd
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/side_by_side.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/performance.md $(BENCH)
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/side_by_side.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(BENCH)
 
 ## fmt: format the sources
 fmt:

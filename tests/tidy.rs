@@ -190,11 +190,11 @@ fn unexplained_calls(text: &str) -> Vec<String> {
 /// People who come from SpiceDB look fields up there. A missing one would seem to be supported.
 #[test]
 fn the_compatibility_page_names_every_call_and_field() {
-    let page = read("docs/compatibility.md");
+    let page = read("docs/reference/spicedb.md");
     let unnamed = |file: String| {
         let missing: Vec<String> =
             wire_names(&read(&file)).filter(|name| !page.contains(&format!("`{name}`"))).collect();
-        missing.into_iter().map(move |name| format!("docs/compatibility.md says nothing of {name} of {file}"))
+        missing.into_iter().map(move |name| format!("docs/reference/spicedb.md says nothing of {name} of {file}"))
     };
     report(files("proto/authzed", "proto").into_iter().flat_map(unnamed).collect());
     assert_eq!(
@@ -225,7 +225,7 @@ fn wire_names(text: &str) -> impl Iterator<Item = String> + '_ {
 /// The documentation, and all sources that it may name.
 fn pages_and_sources() -> (Vec<String>, Vec<String>) {
     let mut pages = files("docs", "md");
-    pages.extend(["README.md".to_owned(), "deploy/README.md".to_owned()]);
+    pages.extend(["README.md", "CONTRIBUTING.md", "deploy/README.md"].map(str::to_owned));
     let folders = ["src", "build", "tests", "benches", "jepsen", "proto", "docs", "deploy"];
     (pages, folders.iter().flat_map(|folder| files(folder, "")).collect())
 }
@@ -272,7 +272,7 @@ fn links_in_the_documentation_lead_somewhere() {
 
 #[test]
 fn the_page_about_clients_begins_with_lines_of_the_examples() {
-    let page = read("docs/clients.md");
+    let page = read("docs/develop/clients.md");
     for (language, file) in
         [("python", "first_check.py"), ("js", "first_check.mjs"), ("go", "first_check.go"), ("java", "FirstCheck.java")]
     {
@@ -330,9 +330,9 @@ fn the_rules_bite() {
     assert_eq!(confinement_complaints("src/raft/openraft_types.rs", "bincode::encode()").len(), 1);
     assert!(confinement_complaints("src/service/write.rs", "// bincode keeps it").is_empty());
 
-    let sources = ["src/raft/log/keys.rs".to_owned(), "docs/errors.md".to_owned()];
+    let sources = ["src/raft/log/keys.rs".to_owned(), "docs/runbook.md".to_owned()];
     let named =
-        "see `src/raft/log/`, `log/keys.rs`, `keys.rs` and `docs/errors.md`, but not `src/cli/NAME.rs` or `a/b`";
+        "see `src/raft/log/`, `log/keys.rs`, `keys.rs` and `docs/runbook.md`, but not `src/cli/NAME.rs` or `a/b`";
     assert_eq!(missing_paths(named, &sources), []);
     let gone = "one\n`src/raft/told.rs`, `told.rs`, `raft/told/`";
     let lines = missing_paths(gone, &sources);

@@ -20,7 +20,7 @@ groups:
           summary: "{{ $labels.instance }} has not caught up, was removed, or is cut off from the others."
           runbook_url: docs/runbook.md#a-node-is-down
       - alert: QuorateNodeDown
-        # The first line is for the job in docs/metrics.md. The others also see nodes that Prometheus no longer looks for, but
+        # The first line is for the job of the manual. The others also see nodes that Prometheus no longer looks for, but
         # only for ten minutes.
         expr: >-
           up{job="quorate"} == 0
@@ -276,7 +276,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers with internal errors."
           runbook_url: docs/runbook.md#a-node-answers-with-internal-errors
-  # The names of the jobs are those in docs/metrics.md.
+  # The names of the jobs are those in docs/reference/metrics.md.
   - name: quorate-edges
     rules:
       - alert: QuorateEdgeDown

@@ -44,7 +44,7 @@ impl Error {
         self.effect
     }
 
-    /// The reason that a node gave, such as `UNKNOWN_DEFINITION`; `docs/errors.md` lists them.
+    /// The reason that a node gave, such as `UNKNOWN_DEFINITION`; `docs/reference/errors.md` lists them.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()

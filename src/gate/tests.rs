@@ -188,7 +188,7 @@ fn the_example_in_the_documentation_does_what_it_says() {
 
 #[test]
 fn the_first_example_of_the_page_is_a_safe_one() {
-    let page = include_str!("../../docs/gateways.md");
+    let page = include_str!("../../docs/integrate/gateways.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("it begins with one");
     let rules = Rules::read("rules.toml", example).expect("its tests pass");
     assert_eq!(rules.warnings(), []);

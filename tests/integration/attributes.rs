@@ -31,7 +31,7 @@ definition document {
 async fn the_examples_give_their_answers() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
     let folder = tempfile::tempdir().expect("a folder");
-    let page = std::fs::read_to_string(docs.join("attributes.md")).expect("readable");
+    let page = std::fs::read_to_string(docs.join("model/attributes.md")).expect("readable");
     let expected = "validation:\n  file:f1#read:\n    - '[user:ann] is <team:audit#member>/<user:ann#clearance>'\n";
     let mut files = Vec::new();
     for (number, block) in page.split("```yaml\n").skip(1).enumerate() {

@@ -271,7 +271,7 @@ async fn a_deletion_says_whether_there_was_anything_to_delete() {
     assert!(several.out.starts_with("deleted; missing ones were ignored\n"), "{several:?}");
 }
 
-/// What docs/operation.md calls an export: the schema and every type, of one state, though others write meanwhile.
+/// What docs/operate/cluster.md calls an export: the schema and every type, of one state, though others write meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_can_be_of_one_state() {
     let cluster = Cluster::form(1).await;

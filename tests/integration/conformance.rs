@@ -21,7 +21,7 @@ use crate::harness::{Client, Cluster, filter, relationship, say, touch};
 const MAX_COMBINATIONS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
+#[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 async fn cases_of_other_projects_hold_in_every_way_to_ask() {
     let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
         .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");

@@ -13,7 +13,7 @@ use crate::serve_testing::Server;
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
+#[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 async fn files_of_another_project_hold() {
     let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
         .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");

@@ -1,4 +1,4 @@
-"""Who should have what: the five rules of docs/invariants.md, as plainly as they can be said. Knows no process and no protocol.
+"""Who should have what: the five rules of docs/internals/invariants.md, said plainly. Knows no process and no protocol.
 
 Relationships are texts such as `document:d1#viewer@user:ann`.
 """

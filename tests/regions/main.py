@@ -6,8 +6,8 @@ Usage: main.py --binary QUORATE --hosts SCRIPT --home FOLDER [--away MS]... [--i
   --away 150 150 150 --idle 30 --only idle          any two voters 300 ms apart, and half a minute of silence
   --away 0 0 500 --only refused                     a voter that is too far away to lead
   --away 50 @1 @1 50 @4 @4 50 @7 @7 --only regions  three regions of three nodes, 100 ms apart
-  --away 0 100 200 --only cost failover --write docs/regions.md   the tables of that page
-  --away 0 60 150 0 --only latency --write docs/regions.md        and its table of latencies under load, beside etcd's
+  --away 0 100 200 --only cost failover --write docs/operate/regions.md   the tables of that page
+  --away 0 60 150 0 --only latency --write docs/operate/regions.md        and its table of latencies under load, beside etcd's
 """
 
 import argparse
@@ -274,7 +274,7 @@ def size(file):
 
 
 def cost(lab, _):
-    """For docs/regions.md: medians of a write and of each kind of read, on each node, less what a command takes by itself."""
+    """For the manual: medians of a write and of each kind of read, on each node, less what a command takes by itself."""
     say("what the distance costs")
     first = lab.nodes[0]
     first.quorate("cluster", "transfer-leader", "--to", first.status()["node_id"])
@@ -307,7 +307,7 @@ def cost(lab, _):
 
 
 def failover(lab, _):
-    """For docs/regions.md: how long nobody leads, and nobody writes, after the leader was killed."""
+    """For the manual: how long nobody leads, and nobody writes, after the leader was killed."""
     say("leaders are killed, one after another")
     times = []
     for turn in range(KILLS):
@@ -441,7 +441,7 @@ def regions(lab, _):
 
 
 def latency(lab, _):
-    """For docs/regions.md: what a write and a linearizable read take under load, and whether that is as little as is wanted."""
+    """For the manual: what a write and a linearizable read take under load, and whether that is as little as is wanted."""
     table, lab.missed = latencies.measure(lab, say)
     lab.tables["latency"] = [table]
 

@@ -39,7 +39,7 @@ pub(super) fn types_of(schema: &str) -> Result<Vec<String>, Failure> {
 
 fn not_usable(problem: &str) -> Failure {
     Failure::new(format!("the schema cannot be used here as it is: {problem}")).hint(
-        "nothing was written; docs/compatibility.md lists the differences, and `quorate schema diff` checks a schema",
+        "nothing was written; docs/reference/spicedb.md lists the differences; `quorate schema diff` checks a schema",
     )
 }
 

@@ -31,7 +31,7 @@ Examples:
 
 Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once \
 everything is copied. The file of --state records the progress: after any interruption, repeat the command to continue. \
-From another Quorate, suspensions and floors come along. docs/migration.md describes a whole migration.";
+From another Quorate, suspensions and floors come along. docs/start/from-spicedb.md describes a whole migration.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -89,6 +89,10 @@ mod tests {
         for line in ["quorate_out_index 7", "quorate_out_changes_total 0", "quorate_out_behind_seconds "] {
             assert!(text.contains(line), "{line}: {text}");
         }
-        crate::metrics::tests::assert_are_known("quorate_out_", &text, include_str!("../../../docs/outputs.md"));
+        crate::metrics::tests::assert_are_known(
+            "quorate_out_",
+            &text,
+            include_str!("../../../docs/integrate/outputs.md"),
+        );
     }
 }

@@ -386,7 +386,7 @@ fn every_published_configuration_is_of_a_tested_gateway() {
     let files = std::fs::read_dir(gateway::DOCUMENTED).expect("the folder of the documentation");
     let found = files.map(|file| file.expect("readable").file_name().into_string().expect("a name"));
     assert_eq!(found.collect::<BTreeSet<_>>(), known, "what gateway is this for? It needs a `Kind`, and so the tests");
-    let page = include_str!("../../../docs/gateways.md");
+    let page = include_str!("../../../docs/integrate/gateways.md");
     for file in ALL.iter().flat_map(|kind| kind.files()) {
         assert!(page.contains(&format!("(examples/gateways/{file})")), "the page does not mention {file}");
     }

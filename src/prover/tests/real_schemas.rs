@@ -125,7 +125,7 @@ fn the_schemas_of_the_tests_and_the_documentation_are_compared_within_a_second()
 }
 
 #[test]
-#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
+#[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 fn the_conformance_schemas_are_compared_within_a_second() {
     let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
         .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");

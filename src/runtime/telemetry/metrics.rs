@@ -1,4 +1,4 @@
-//! Metrics: the names, meanings and units of all of them. `docs/metrics.md` lists them, and a test keeps both
+//! Metrics: the names, meanings and units of all of them. `docs/reference/metrics.md` lists them, and a test keeps both
 //! consistent.
 //!
 //! Events are counted where they happen. Current values (indexes, lag, sizes) are set when the metrics are read. Each
@@ -689,7 +689,7 @@ mod tests {
 
     #[test]
     fn the_documentation_names_all_metrics_and_no_other() {
-        let page = include_str!("../../../docs/metrics.md");
+        let page = include_str!("../../../docs/reference/metrics.md");
         let documented: BTreeSet<String> = page
             .lines()
             .filter_map(|line| line.strip_prefix("| `quorate_"))

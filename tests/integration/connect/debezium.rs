@@ -58,7 +58,7 @@ UNION SELECT concat('shelf:', shelf, '#keeper@user:', name) FROM shop.staff WHER
 /// The table by which Debezium is told to read others again.
 const SIGNALS: &str = "CREATE TABLE signals (id varchar(42) PRIMARY KEY, type varchar(32) NOT NULL, data text)";
 
-/// A migration as docs/kafka.md wants it: after a table had another name, Debezium reads it again.
+/// A migration as docs/integrate/kafka.md wants it: after a table had another name, Debezium reads it again.
 const MIGRATION: &str = r#"
 BEGIN;
 ALTER TABLE documents RENAME TO away;

@@ -34,7 +34,7 @@ Examples:
 
 Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read, at its gRPC address. Stores and models \
 keep their ids, so clients need only the new address and a key. Without --follow, the command ends once both sides \
-are equal. After any interruption, repeat the command. docs/openfga.md describes a whole migration.";
+are equal. After any interruption, repeat the command. docs/start/from-openfga.md describes a whole migration.";
 
 /// The time between two requests to a source without new changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -224,7 +224,7 @@ Examples:
 
 Pass the keys as QUORATE_KEY and QUORATE_TO_KEY. Quorate is only read. The server, at its gRPC address, gives stores and models new \
 ids: the command prints them and saves them in the file of --ids. After any interruption, repeat the command with the same file. \
-docs/openfga.md describes a whole migration.";
+docs/start/from-openfga.md describes a whole migration.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = TO_EXAMPLES)]

@@ -197,7 +197,7 @@ fn schema_block(yaml: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs SpiceDB's case files: see docs/contributing.md"]
+#[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 fn the_conformance_schemas_are_read() {
     let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
         .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
