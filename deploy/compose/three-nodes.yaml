@@ -1,5 +1,5 @@
-# Three nodes on one machine, with TLS: ../README.md has the steps. They share its power and its disk; what must outlive the
-# machine wants a machine for each node.
+# Three nodes on one machine, with TLS: docs/operate/deploying.md has the steps. They share its power and its disk; what must
+# outlive the machine wants a machine for each node.
 name: quorate
 services:
   node-1:

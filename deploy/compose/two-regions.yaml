@@ -1,6 +1,6 @@
 # Two regions: three voters at home in the north, two learners in the south. No write waits for the south, and the south answers
 # reads from what it has; what wants the leader goes north. Losing the south costs the north nothing. Losing the north leaves the
-# south with reads that are no older than reads.max_staleness_ms, and then with none: ../README.md.
+# south with reads that are no older than reads.max_staleness_ms, and then with none: docs/operate/deploying.md.
 # The nodes reach each other over `between`; applications belong to the network of their region.
 name: quorate-regions
 services:

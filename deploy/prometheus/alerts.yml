@@ -276,7 +276,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers with internal errors."
           runbook_url: docs/runbook.md#a-node-answers-with-internal-errors
-  # The names of the jobs are those in docs/reference/metrics.md.
+  # The names of the jobs are those in docs/operate/monitoring.md.
   - name: quorate-edges
     rules:
       - alert: QuorateEdgeDown

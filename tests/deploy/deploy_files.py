@@ -15,7 +15,7 @@ from tools import Skip, need, run, succeed
 DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
 KUBERNETES = DEPLOY / "kubernetes"
-GUIDES = [DEPLOY / "README.md", Path("docs/runbook.md")]
+GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md")]
 ROLES = ("client", "gateway", "peer")
 
 
@@ -232,10 +232,10 @@ def check_alerts_fire_when_they_should(_):
 
 
 def check_guides_name_what_is_there(_):
-    guide = GUIDES[0].read_text()
+    guide, listing = GUIDES[0].read_text(), (DEPLOY / "README.md").read_text()
     for path in DEPLOY.rglob("*"):
         if path.is_file() and path.suffix != ".md" and "secrets" not in path.parts:
-            assert path.name in guide, f"{GUIDES[0]} says nothing of {path}"
+            assert path.name in listing, f"deploy/README.md says nothing of {path}"
     for named in re.findall(r"\bdeploy/[\w./-]+\w", guide + GUIDES[1].read_text()):
         known = "secrets" in named or Path(named).exists()
         assert known, f"there is no {named}"

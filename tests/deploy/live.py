@@ -108,7 +108,7 @@ def eventually(what, holds, seconds=20):
 
 
 def check_live(binary, base):
-    """The steps of deploy/README.md, but for the engine."""
+    """The steps of docs/operate/deploying.md, but for the engine."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(binary, base, Path(folder))
         try:

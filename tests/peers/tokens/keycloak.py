@@ -1,4 +1,4 @@
-"""Tries docs/operate/keycloak.md against a real Keycloak, which this script starts and stops, like the node.
+"""Tries the steps in docs/operate/tokens.md against a real Keycloak, which this script starts and stops, like the node.
 
 Usage: keycloak.py QUORATE KEYCLOAK-FOLDER. Standard library only.
 """
@@ -125,7 +125,8 @@ def session(binary: str, origin: str, endpoint: str, home: Path) -> int:
 def main(binary: str, folder: Path, home: Path) -> None:
     port = free_port()
     origin = f"http://127.0.0.1:{port}"
-    key_file = (DOCS / "operate" / "keycloak.md").read_text().split("```toml\n")[1].split("```")[0]
+    steps = (DOCS / "operate" / "tokens.md").read_text().split("\n## Keycloak\n")[1]
+    key_file = steps.split("```toml\n")[1].split("```")[0]
     (home / "keys.toml").write_text(key_file.replace("https://keycloak.example.com", origin) + OPERATORS)
     node = [binary, "serve", "--data-dir", str(home / "data"), "--key-file", str(home / "keys.toml")]
     node += ["--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
