@@ -452,10 +452,11 @@ def load_table(rows):
         answer, failure = (level[name] for name in ("answer_us", "failure_us"))
         asked = level["operations"] + sum(level["errors"].values()) + level["never_begun"]
         late = f", never begun {level['never_begun']}" if level["never_begun"] else ""
+        times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
             f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "
             f"| {percent(asked - level['operations'], asked)} | {codes(level['errors'])}{late} "
-            f"| {ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)} "
+            f"| {times} "
             f"| {ms(failure['p99'] / 1e3) if level['errors'] else '–'} | {writes(row)} "
             f"| {row['new_terms']} | {mib(row['memory_most'])} |"
         )

@@ -154,8 +154,8 @@ def text(results):
         "up all processes of a system, its database and background work included."
     )
     limits = (
-        f"Floors: an fsync {fsync['p50']:.2f} ms (p99 {fsync['p99']:.2f} ms); a round trip {round_trip['p50'] * 1e3:.0f} µs "
-        f"(p99 {round_trip['p99'] * 1e3:.0f} µs)."
+        f"The machine alone: an fsync {fsync['p50']:.2f} ms (p99 {fsync['p99']:.2f} ms); "
+        f"a round trip {round_trip['p50'] * 1e3:.0f} µs (p99 {round_trip['p99'] * 1e3:.0f} µs)."
     )
     parts = [textwrap.fill(part, WIDTH) for part in (machine, limits)]
     if results["checks"]:
