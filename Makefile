@@ -57,6 +57,27 @@ MODEL ?=
 # If set, `make chaos-mutants` tries all bugs, not only the quick ones.
 ALL ?=
 
+# How long `make model`, `make chaos-release` and `make chaos-local-reads` last at least.
+MINUTES ?= 15
+# The folder below src/ whose tests `make unit` runs, and a part of the names of the tests that it or `make integration` runs.
+CRATE ?=
+TEST ?=
+
+# There is one debug build, which lints while it compiles: `cargo clippy` would read everything in a pass of its own, for ten
+# minutes. Cargo compiles our crates again whenever these variables change.
+export RUSTC_WORKSPACE_WRAPPER = clippy-driver
+export CLIPPY_ARGS ?= -Dwarnings
+# And one release build, which needs no clippy.
+WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER
+RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
+
+# Runs tests: all of them, also after one has failed, and each within a time limit.
+CARGO_TEST = cargo test --locked --no-fail-fast --config 'target."cfg(all())".runner="$(CURDIR)/tests/time_limit.py"'
+# Most of an integration test is waiting; `tests/integration/harness/turn.rs` decides how many have nodes at a time.
+INTEGRATION = $(CARGO_TEST) --test integration -- --test-threads 4
+# The unit tests of one crate, built as those of all are: see `tests/features/`.
+unit = $(CARGO_TEST) --package quorate-$(subst /,-,$(1)) --package quorate-features --lib
+
 # The binaries that tests run, as `cargo test --workspace` makes them: cargo unites features over what is built together, and the
 # tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
 BINARIES = cargo build --locked --workspace --bins --test tidy
@@ -74,15 +95,11 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
 .NOTPARALLEL:
-.PHONY: help run build dist test test-format test-lint test-build test-units test-api test-conformance test-clusters test-sim test-clients test-console
-.PHONY: test-migrate test-released test-deploy test-regions test-deny test-dist
-.PHONY: test-slow test-python test-import test-peers cost differential differential-openfga sim sim-mutants fuzz fmt clean packages packages-test
-.PHONY: packages-dist packages-test-dist chaos chaos-mutants chaos-release chaos-local-reads soak packages-chaos failover distance overload connector
-.PHONY: proofs proofs-mutants test-model model model-mutants edges scim tokens trail growth size bench-etcd bench packages-bench
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 ## run: build quickly, start three nodes on this machine, and show commands to try
 run: packages
-	cargo build --profile quick --locked
+	$(WITHOUT_LINTS) cargo build --profile quick --locked --bin quorate
 	$(SLOW)
 	@exec "$(CARGO_TARGET_DIR)/quick/quorate" dev $(ARGS)
 
@@ -93,8 +110,12 @@ help:
 
 ## build: the optimised program, which takes longer to compile and serves more requests
 build: packages
-	cargo build --release --locked
+	$(RELEASE)
 	$(SLOW)
+
+## build-measure: the same for profiling: a change compiles again in a fraction of the time, and runs a little slower
+build-measure: packages
+	$(RELEASE) --config build/measure.toml
 
 ## dist: packages to install without a compiler, in dist/: a .deb, a tarball, and debug symbols for both
 dist: packages-dist build
@@ -107,55 +128,70 @@ test: packages-test
 ## test-slow: what mostly waits, and seldom finds something after a small change: clusters under faults, edges and connectors, the
 ## simulation, the model, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
 test-slow: packages-test
-	@.ci/parts test-clusters test-sim test-model test-console
-	@.ci/parts test-deny beside test-migrate test-deploy then test-regions chaos
+	@.ci/parts test-sim beside test-clusters test-model test-console then test-deny beside test-migrate test-deploy then \
+		test-regions chaos
 
-# Lints while it compiles. `cargo clippy` would read all dependencies and our own crates in a pass of its own, which takes ten minutes.
-test test-slow: export RUSTC_WORKSPACE_WRAPPER = clippy-driver
-test test-slow: export CLIPPY_ARGS = -Dwarnings
+## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
+unit: packages-test
+	$(call unit,$(or $(CRATE),$(error name a folder below src/: make unit CRATE=raft))) -- $(TEST)
 
+## integration: tests with real nodes, by a part of their names: make integration TEST=floors
+integration: packages-test
+	$(INTEGRATION) $(TEST)
+
+## tidy: the rules of the code and of the documentation
+tidy: packages-test
+	$(CARGO_TEST) --test tidy
+
+## test-format: whether the Rust sources are formatted
 test-format: packages-test
 	cargo fmt --all --check
 
+## test-python: formatting, lints and types of the Python sources
 test-python: packages-test
 	tests/lint/run "$(CARGO_TARGET_DIR)/tools"
 
 ## test-lint: formatting and lints alone
-test-lint: test-format test-python
-	cargo clippy --locked --workspace --all-targets -- -D warnings
+test-lint: test-format test-python test-build
 
+## test-build: compile and lint all tests
 test-build: packages-test
 	cargo test --locked --workspace --all-targets --no-run
 	$(BINARIES)
 	$(SLOW)
 
-# Of `cargo test --workspace`, this leaves out the targets `integration` and `sim`, which follow.
+## test-units: the unit tests of all crates, and the rules of the code
 test-units: packages-test
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		cargo test --locked --workspace --lib --bins --test tidy
+		$(CARGO_TEST) --lib --bins --test tidy --test features
 
+## test-api: the integration tests of the API and the command line
 test-api: packages-test
-	cargo test --locked --workspace --test integration -- $(API_TESTS)
+	$(INTEGRATION) $(API_TESTS)
 
 ## test-conformance: SpiceDB's own case files, from the folder QUORATE_CONFORMANCE_DIR; without it, these tests stay ignored
 test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
-	cargo test --locked --workspace --lib --test integration -- --ignored $(CONFORMANCE_TESTS)
+	$(CARGO_TEST) --lib --test integration -- --ignored $(CONFORMANCE_TESTS)
 else
 	@echo "ignored: the tests with SpiceDB's case files; CONTRIBUTING.md says how to get these"
 endif
 
+## test-clusters: all other integration tests
 test-clusters: packages-test
-	cargo test --locked --workspace --test integration -- $(addprefix --skip ,$(API_TESTS))
+	$(INTEGRATION) $(addprefix --skip ,$(API_TESTS))
 
+## test-sim: 200 seeds of the simulation, and those that failed once
 test-sim: packages-test
-	cargo test --locked --workspace --test sim
+	cargo test --locked --test sim
 
+## test-model: two random sequences, compared with a model of who should have what
 test-model: packages-test
 	$(BINARIES)
 	tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
+## test-clients: the examples and the official clients, against a live cluster
 test-clients: packages-test
 	$(BINARIES)
 	tests/clients/run "$(CARGO_TARGET_DIR)/debug/quorate"
@@ -201,12 +237,15 @@ test-released: packages-test
 	tests/released/run "$(RELEASED)" "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
-test-import: packages
-	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) cargo test --locked --release --test integration -- --nocapture import::
+test-import: packages-test
+	$(RELEASE)
+	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" \
+		cargo test --locked --test integration -- --nocapture import::
 
 ## cost: measure the cost of each consistency mode on leader and follower, in the release binary
-cost: packages
-	cargo test --locked --release --test integration -- --ignored --nocapture cost::
+cost: packages-test
+	$(RELEASE)
+	TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" cargo test --locked --test integration -- --ignored --nocapture cost::
 
 ## differential: compare answers with those of a real SpiceDB, for random schemas, data and questions
 differential: packages-test
@@ -224,32 +263,31 @@ differential-openfga: packages-test
 sim: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$(FIRST) $(if $(SEED),QUORATE_SIM_SEED=$(SEED)) cargo test --locked --test sim
 
-## sim-mutants: the same with deliberate bugs, each of which must be found
+## sim-mutants: the same with deliberate bugs, each of which must be found; ONLY=lease,rows takes those with such a word
 sim-mutants: packages-test
-	cargo test --locked --features mutants --test sim
-	cargo test --locked --features mutants --test integration _is_caught
+	QUORATE_SIM_MUTANTS="$(ONLY)" cargo test --locked --test sim
 
 ## proofs: hold the prover against a search of small worlds, on SEEDS random schemas beginning with FIRST
 proofs: packages-test
-	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) cargo test --locked -p quorate-prover no_world -- --nocapture
+	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) cargo test --locked -p quorate-prover -p quorate-features --lib no_world -- --nocapture
 
 ## proofs-mutants: the same with each rule of the prover broken in turn; the random schemas alone must catch nearly all
 proofs-mutants: packages-test
-	cargo test --locked -p quorate-prover tests::mutants -- --include-ignored --nocapture
+	cargo test --locked -p quorate-prover -p quorate-features --lib tests::mutants -- --include-ignored --nocapture
 
-## model: an hour of random sequences of all that gives and takes access, compared with a model; MODEL="--help" says more
+## model: MINUTES of random sequences of all that gives and takes access, compared with a model; MODEL="--help" says more
 model: packages-test
 	$(BINARIES)
-	tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate" --seed $$(date +%s) --seconds 3600 $(MODEL)
+	tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate" --seed $$(date +%s) --seconds $$(($(MINUTES) * 60)) $(MODEL)
 
 ## model-mutants: the same with a deliberate bug against each rule, each of which must be found
 model-mutants: packages-test
-	$(BINARIES) --features quorate/mutants
+	$(BINARIES)
 	tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate" --mutants
 
 ## fuzz: fuzz every decoder of outside data by coverage, for TIME seconds each
 fuzz: packages-test
-	tests/fuzz/run $(TIME) $(TARGETS)
+	$(WITHOUT_LINTS) tests/fuzz/run $(TIME) $(TARGETS)
 
 ## chaos: run five nodes under load and faults for about three minutes, and verify the history; as root, also with partitions and
 ## power cuts
@@ -259,78 +297,76 @@ chaos: packages-chaos
 
 ## chaos-mutants: the same with deliberate bugs, each of which must be found; a few of them, or all with ALL=1
 chaos-mutants: packages-chaos
-	$(BINARIES) --features quorate/mutants
-	cp "$(CARGO_TARGET_DIR)/debug/quorate" "$(CARGO_TARGET_DIR)/debug/quorate-mutants"
 	$(BINARIES)
-	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" mutants --binary "$(CARGO_TARGET_DIR)/debug/quorate-mutants" \
+	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" mutants --binary "$(CARGO_TARGET_DIR)/debug/quorate" \
 		--clean "$(CARGO_TARGET_DIR)/debug/quorate" $(if $(ALL),,--quick) $(CHAOS)
 
-## chaos-release: an hour of chaos, on the release binary
+## chaos-release: MINUTES of chaos, on the release binary
 chaos-release: packages-chaos
-	cargo build --locked --release --workspace
+	$(RELEASE) --bin quorate-jepsen
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name release \
-		--seconds 3600 --clients 2 --writers 72 --expect release $(CHAOS)
+		--seconds $$(($(MINUTES) * 60)) --clients 2 --writers 72 --expect release $(CHAOS)
 
-## chaos-local-reads: the same hour with distant regions, two of which have local reads; as root
+## chaos-local-reads: the same with distant regions, two of which have local reads; as root
 chaos-local-reads: packages-chaos
-	cargo build --locked --release --workspace
+	$(RELEASE) --bin quorate-jepsen
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name local-reads \
-		--seconds 3600 --regions 0,30,75 --local-reads 2,3 --clients 12 --apart 20 --expect distant $(CHAOS)
+		--seconds $$(($(MINUTES) * 60)) --regions 0,30,75 --local-reads 2,3 --clients 12 --apart 20 --expect distant $(CHAOS)
 
 ## soak: half an hour of mixed load on the release binary, with few restarts; memory and open files must level off
 soak: packages-chaos
-	cargo build --locked --release --workspace
+	$(RELEASE) --bin quorate-jepsen
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name soak \
 		--seconds 1800 --clients 2 --faults restart --apart 120 --expect soak $(CHAOS)
 
 ## failover: how long writes pause when the leader is killed or hands over, compared with etcd; writes its table
 failover: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/failover.py "$(CARGO_TARGET_DIR)/release/quorate" --times $(TIMES) \
 		--election-ms $(ELECTION_MS) --write docs/reference/performance.md
 
 ## distance: what each round trip between voters costs, how long a failover takes, and whether writes and linearizable reads under
 ## load take little more than their round trip, beside etcd's; as root; writes its tables
 distance: packages-test
-	cargo build --locked --release
+	$(RELEASE)
 	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/operate/regions.md
 	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/operate/regions.md
 
 ## overload: more load than a cluster can serve, and hostile clients; writes its tables
 overload: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/overload.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md \
 		$(OVERLOAD)
 
 ## connector: what a connector to PostgreSQL keeps up with: ten million rows at first, then 20,000 changed rows a second
 connector: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/connector.py "$(CARGO_TARGET_DIR)/release/quorate" $(CONNECTOR)
 
 ## scim: what the first load of 50,000 people and 2,000 groups costs, and how soon a leaver is shut out
 scim: packages
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/scim.py "$(CARGO_TARGET_DIR)/release/quorate"
 
 ## edges: how much longer writes take that wait for enforcement points, and what a check costs an edge; writes its table
 edges: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(EDGES)
 
 ## tokens: what a check costs with a token, beside one with a key
 tokens: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/tokens.py "$(CARGO_TARGET_DIR)/release/quorate"
 
-## trail: what a write costs with the trail of changes, beside one without; TRAIL=--together loads both at once
+## trail: what a write costs with the trail of changes, beside one without, loaded at the same time
 trail: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/trail.py "$(CARGO_TARGET_DIR)/release/quorate" $(TRAIL)
 
 ## growth: how import, export, backup, restart and deletion grow from a million relationships to ten, and what others notice;
 ## writes its table
 growth: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## size: `make growth`, and then what a hundred million relationships cost one node, beside a million
@@ -339,7 +375,7 @@ size: growth
 
 ## bench-etcd: compare writes and linearizable reads with etcd's; writes its table
 bench-etcd: packages-bench
-	cargo build --locked --release
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/etcd.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/reference/performance.md
@@ -350,6 +386,7 @@ bench: bench-etcd
 fmt:
 	cargo fmt --all
 
+## clean: remove the build folder
 clean:
 	cargo clean
 

@@ -4,10 +4,10 @@ every node, get the same load in turns. The cost is the processor time of all th
 The program exits with 1 if a write with the trail costs over 1.1 times as much, or if a trail has fallen behind. It takes about five
 minutes: single rounds differ by more than the trail costs, so a verdict needs many.
 
-With `--together`, both get their load at the same time. The machine's noise then hits both alike, but so does what the copying takes
-from the processors' caches.
+Both get their load at the same time. The machine's noise then hits both alike, but so does what the copying takes from the
+processors' caches. With `--no-together` they take turns, which is too noisy for a verdict.
 
-Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1] [--together]. Standard library only.
+Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1] [--no-together]. Standard library only.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=45)
     parser.add_argument("--clients", type=int, default=32)
     parser.add_argument("--items", type=int, default=1, help="relationships in a write")
-    parser.add_argument("--together", action="store_true", help="load both clusters at the same time")
+    parser.add_argument("--together", action=argparse.BooleanOptionalAction, default=True, help="load both clusters at once")
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)

@@ -14,7 +14,7 @@ ARG COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/root/.cache/quorate-rocksdb \
     --mount=type=cache,target=/source/target \
-    QUORATE_COMMIT=$COMMIT cargo build --release --locked \
+    QUORATE_COMMIT=$COMMIT cargo build --release --locked --bin quorate \
     && strip --strip-debug -o /quorate target/release/quorate
 
 FROM debian:trixie-slim

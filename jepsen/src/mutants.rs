@@ -19,7 +19,7 @@ use self::plans::{MUTANTS, Mutant, Plan};
 
 #[derive(Args)]
 pub(super) struct Mutants {
-    /// The binary, built with the feature `mutants`.
+    /// The binary, from a debug build with tests: only that has the bugs.
     #[arg(long)]
     binary: PathBuf,
     /// The binary without any bug; unless given, the other one, which then is not asked to have any.

@@ -9,6 +9,7 @@ mod errors;
 mod json;
 mod lookups;
 mod proofs;
+mod reflection;
 mod relationships;
 mod suspensions;
 mod zookie;
@@ -21,6 +22,7 @@ pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use lookups::{from_found_resource, from_found_subject, to_resource_question, to_subject_question};
 pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
+pub use reflection::{from_caveat, from_definition, from_planned, from_schema_change};
 pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,

@@ -9,6 +9,7 @@ pub mod enforcement;
 pub mod engine;
 pub mod graph;
 pub mod model;
+pub mod mutant;
 pub mod schema;
 pub mod store;
 pub mod text_encoding;

@@ -1,25 +1,29 @@
 //! Sockets and files that nodes, edges and connectors share: listeners with certificates that reload, the HTTP client,
-//! and files that are replaced atomically.
+//! files that are replaced atomically, the time of day and the environment.
 //!
 //! Must not know any message, key or setting of Quorate.
 
 pub mod atomic_file;
 mod certificate;
 mod client_tls;
+mod environment;
 mod http_client;
 mod http_listener;
 mod http_url;
 mod listener;
 mod proxy;
 mod public_address;
+mod wall_clock;
 
 pub use certificate::{Certificate, LoadedCertificate, Pem, TlsError, TlsFault, TlsFiles};
 pub use client_tls::{ClientTlsError, client_config, fingerprint, pinned_client_config};
+pub use environment::variable;
 pub use http_client::{HttpClient, HttpError};
 pub use http_listener::{HttpListener, HttpService};
 pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
 pub use proxy::{Proxy, ProxyError};
 pub use public_address::PublicAddress;
+pub use wall_clock::wall_clock;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

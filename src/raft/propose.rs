@@ -18,7 +18,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use quorate_core::enforcement::ReadLeaseRule;
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use tokio::runtime::Handle;
@@ -73,7 +73,7 @@ pub struct Proposer {
     settings: watch::Receiver<Arc<ClusterSettings>>,
     stable: Arc<StableIndex>,
     /// The results of requests, for a deliberate bug: other nodes do not know them.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     answered: parking_lot::Mutex<std::collections::HashMap<quorate_core::model::IdempotencyKey, Applied>>,
 }
 
@@ -127,7 +127,7 @@ impl Proposer {
             paused: watch::Sender::new(false),
             settings,
             stable,
-            #[cfg(feature = "mutants")]
+            #[cfg(feature = "testing")]
             answered: parking_lot::Mutex::default(),
         }
     }
@@ -174,12 +174,10 @@ impl Proposer {
                 return self.pause_rejection().await;
             }
         }
-        #[cfg(feature = "mutants")]
-        let key = body.keyed().map(|(_, request)| request.key.clone());
-        #[cfg(feature = "mutants")]
-        if Mutant::DedupeInMemory.is_on()
-            && let Some(first) = key.as_ref().and_then(|key| self.answered.lock().get(key).cloned())
-        {
+        #[cfg(feature = "testing")]
+        let key = body.keyed().filter(|_| Mutant::DedupeInMemory.is_on()).map(|(_, request)| request.key.clone());
+        #[cfg(feature = "testing")]
+        if let Some(first) = key.as_ref().and_then(|key| self.answered.lock().get(key).cloned()) {
             return Attempt::Applied(Applied { repeated: true, ..first });
         }
         let command = Command::new(op_id, self.clock.command_time(), body);
@@ -200,7 +198,7 @@ impl Proposer {
             written
         })
         .await;
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if let (Some(key), Ok(response)) = (key, &written)
             && !matches!(response.data.outcome, super::Outcome::Refused(_))
         {

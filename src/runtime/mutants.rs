@@ -1,10 +1,7 @@
 //! Deliberate bugs, which prove that the tests of the consistency contract can fail.
 //!
-//! They exist only in builds with the feature `mutants`, which an optimized build refuses; elsewhere `is_on` is
-//! constantly false. The variable `QUORATE_MUTANT` selects the bug of a process. Must not know what the bugs break.
-
-#[cfg(all(feature = "mutants", not(debug_assertions)))]
-compile_error!("the feature `mutants` builds bugs in on purpose: it is for tests, never for a release");
+//! They exist only with the feature `testing`, which no release has; elsewhere `is_on` is constantly false. In a debug build,
+//! the variable `QUORATE_MUTANT` selects the bug of a process. Must not know what the bugs break.
 
 /// A deliberate bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,17 +124,10 @@ thread_local! {
 
 impl Mutant {
     /// Whether this process has the bug.
-    #[cfg(not(any(feature = "mutants", feature = "testing")))]
+    #[cfg(not(feature = "testing"))]
     #[must_use]
     pub const fn is_on(self) -> bool {
         false
-    }
-
-    /// Whether the test on this thread has the bug.
-    #[cfg(all(feature = "testing", not(feature = "mutants")))]
-    #[must_use]
-    pub fn is_on(self) -> bool {
-        TRIED.get() == Some(self)
     }
 
     /// Runs `test` with the bug on this thread.
@@ -149,19 +139,16 @@ impl Mutant {
         result
     }
 
-    /// Whether this process has the bug.
-    #[cfg(feature = "mutants")]
+    /// Whether this process has the bug, or the test on this thread.
+    #[cfg(feature = "testing")]
     #[must_use]
     pub fn is_on(self) -> bool {
         static CHOSEN: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
-        #[cfg(feature = "testing")]
-        if TRIED.get() == Some(self) {
-            return true;
-        }
-        *CHOSEN.get_or_init(|| std::env::var("QUORATE_MUTANT").ok().map(|name| Self::from_name(&name))) == Some(self)
+        let chosen = CHOSEN.get_or_init(|| quorate_core::mutant::chosen().map(Self::from_name));
+        TRIED.get() == Some(self) || *chosen == Some(self)
     }
 
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     fn from_name(name: &str) -> Self {
         match name {
             "skip-wait" => Self::SkipWait,

@@ -51,7 +51,7 @@ impl EvaluationContext {
     }
 
     pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if Mutant::StaleSchema.is_on()
             && let Some(last) = self.0.last_schema()
         {
@@ -84,11 +84,9 @@ impl EvaluationContext {
         reach: StorageTier,
         budget: &Budget,
     ) -> Result<Decision, Error> {
-        #[cfg(feature = "mutants")]
-        let question = item.clone();
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if Mutant::CacheWithoutIndex.is_on()
-            && let Some(known) = ready.decisions.lock().get(&question)
+            && let Some(known) = ready.decisions.lock().get(item)
         {
             return Ok(known.clone());
         }
@@ -97,8 +95,10 @@ impl EvaluationContext {
         let check_context = self.0.check_context(context.clone());
         let tuples = self.0.view.reader(reach);
         let outcome = engine::check(&ready.plan, &*tuples, resource, permission, subject, &check_context, budget)?;
-        #[cfg(feature = "mutants")]
-        ready.decisions.lock().insert(question, outcome.decision.clone());
+        #[cfg(feature = "testing")]
+        if Mutant::CacheWithoutIndex.is_on() {
+            ready.decisions.lock().insert(item.clone(), outcome.decision.clone());
+        }
         Ok(outcome.decision)
     }
 

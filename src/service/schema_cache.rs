@@ -26,7 +26,7 @@ pub(crate) struct ReadySchema {
     /// The evaluation plan, which includes the schema.
     pub(crate) plan: Plan,
     /// The decisions made with it, for a deliberate bug: a decision also depends on the state.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub(crate) decisions:
         Mutex<std::collections::HashMap<quorate_core::engine::CheckItem, quorate_core::model::Decision>>,
 }
@@ -49,7 +49,7 @@ impl ReadySchema {
             model: None,
             text,
             plan,
-            #[cfg(feature = "mutants")]
+            #[cfg(feature = "testing")]
             decisions: Mutex::default(),
         }
     }
@@ -203,7 +203,7 @@ impl SchemaCache {
     }
 
     /// The version that was used last, for a deliberate bug: another one may be in force.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub(crate) fn last_used(&self) -> Option<Arc<ReadySchema>> {
         self.entries.lock().last().map(|entry| Arc::clone(&entry.ready))
     }

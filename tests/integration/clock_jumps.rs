@@ -250,7 +250,6 @@ async fn a_wrong_time_that_was_confirmed_is_repaired() {
 }
 
 /// A node with the deliberate bug does what the test above forbids: its clock alone brings back a grant that has ended.
-#[cfg(feature = "mutants")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_by_one_clock_is_caught() {
     let (mut cluster, clocks) = form(3, None).await;

@@ -42,7 +42,7 @@ impl Live {
         let slave = || pair.slave.try_clone().expect("a descriptor can be doubled");
         // In a session of its own with this as its terminal, as a shell in a window would have it.
         let mut command = Command::new("setsid");
-        command.args(["--ctty", env!("CARGO_BIN_EXE_quorate"), "cluster", "status", "--watch", "--interval", interval]);
+        command.args(["--ctty", &crate::harness::program(), "cluster", "status", "--watch", "--interval", interval]);
         command
             .args(["--endpoint", endpoint])
             .env("QUORATE_KEY", KEY)

@@ -138,7 +138,6 @@ async fn a_move_that_looks_the_same_is_confirmed_by_a_join() {
 }
 
 /// Nodes with the deliberate bug do what the tests above forbid.
-#[cfg(feature = "mutants")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_joins_a_minority_is_caught() {
     let mut partition = Partition::begin(false, Some("copy-joins-minority")).await;

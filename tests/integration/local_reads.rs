@@ -289,7 +289,6 @@ async fn a_paused_holder_delays_once_whatever_reveals_a_write() {
 }
 
 /// Nodes with the deliberate bugs do what the test above forbids.
-#[cfg(feature = "mutants")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_that_does_not_wait_for_a_holder_is_caught() {
     for (mutant, call) in [("write-skips-holders", "the write"), ("reads-do-not-wait", "a check by lease")] {

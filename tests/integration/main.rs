@@ -1,7 +1,7 @@
 //! Integration tests: real node processes on loopback, killed, paused and restarted, used only through the public API.
 //!
-//! At most one cluster runs at a time (`harness::Cluster` takes turns): three nodes keep a small machine busy, and
-//! elections have time limits. Nothing waits by sleeping: a test polls for its condition, with a time limit. Must not
+//! Few clusters run at a time (`harness/turn.rs`): three nodes keep a small machine busy, and elections have time
+//! limits. Nothing waits by sleeping: a test polls for its condition, with a time limit. Must not
 //! know the product's internals: apart from the generated clients, nothing of the library is used.
 
 mod harness;

@@ -306,7 +306,6 @@ async fn a_move_takes_suspensions_and_floors_along() {
 
     let blind = target.run(KEY, &copy(&keys[0])).await;
     assert!(blind.code == Some(1) && blind.err.contains("may have suspensions"), "{blind:?}");
-    #[cfg(feature = "mutants")]
     {
         let mut command = binary();
         command.args(copy(KEY).split(' ')).args(["--endpoint", target.address(), "--key", KEY]);

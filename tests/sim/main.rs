@@ -4,8 +4,8 @@
 //! - `cargo test --test sim`: the kept seeds, and a few hundred more.
 //! - `QUORATE_SIM_SEEDS=5000 cargo test --test sim`: so many more; `QUORATE_SIM_FIRST=1000` begins there.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
-//! - `cargo test --features mutants --test sim`: against bugs on purpose, each of which must be found. With a seed, one run
-//!   against the bug that `QUORATE_MUTANT` names. `QUORATE_SIM_MUTANTS=lease,rows` leaves out the bugs without such a word.
+//! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against bugs on purpose, each of which must be found; with `lease,rows`,
+//!   against those whose names have such a word. `QUORATE_MUTANT` and a seed give one run against one bug.
 //!
 //! A run is a function of its seed: all of a process's randomness comes from it (`entropy.c` is preloaded), its one thread
 //! decides the order of everything, and no clock of the machine is read. A seed that failed is kept in `seeds/`, named after
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     let names_seeds = ["QUORATE_SIM_SEED", "QUORATE_SIM_SEEDS"].into_iter().any(|name| std::env::var(name).is_ok());
     match std::env::var("QUORATE_SIM_DIR") {
         Ok(dir) => seeds::child(dir.as_ref()),
-        Err(_) if cfg!(feature = "mutants") && !names_seeds => mutants::parent(),
+        Err(_) if std::env::var("QUORATE_SIM_MUTANTS").is_ok() && !names_seeds => mutants::parent(),
         Err(_) => seeds::parent(),
     }
 }

@@ -50,8 +50,8 @@ const SEEDS: u64 = 200;
 pub fn parent() -> ExitCode {
     let mut processes = Processes::new();
     let mut all = true;
-    let only = std::env::var("QUORATE_SIM_MUTANTS").ok();
-    let is_wanted = |mutant: &str| only.as_ref().is_none_or(|only| only.split(',').any(|part| mutant.contains(part)));
+    let only = std::env::var("QUORATE_SIM_MUTANTS").unwrap_or_default();
+    let is_wanted = |mutant: &str| only.split(',').any(|part| mutant.contains(part));
     let bugs = MUTANTS.map(|bug| (bug, false)).into_iter().chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, true)));
     for ((mutant, invariant), needs_local_reads) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);

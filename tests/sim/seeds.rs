@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use parking_lot::Mutex;
 
 use crate::run;
@@ -13,8 +15,10 @@ use crate::trace::Tracing;
 
 const SEEDS: u64 = 200;
 const AT_ONCE: usize = 2;
-/// Time limit of a run; a longer one hangs.
-const LONGEST: Duration = Duration::from_secs(120);
+/// The processor time after which a run counts as one that spins.
+const MAX_PROCESSOR_TIME: Duration = Duration::from_secs(120);
+/// The time after which a run counts as one that waits forever, however busy the machine is.
+const MAX_TIME: Duration = Duration::from_secs(1_800);
 
 /// The process of one seed. Prints one line about it, and exits with 1 if an invariant was broken.
 pub fn child(dir: &Path) -> ExitCode {
@@ -149,20 +153,32 @@ impl Processes {
         }
         let mut process = command.spawn().expect("this program can be started again");
         let begun = Instant::now();
+        let mut timeout = String::new();
         let good = loop {
+            let used = processor_time(process.id());
             match process.try_wait().expect("the process is ours") {
                 Some(status) => break status.success(),
-                None if begun.elapsed() > LONGEST => {
+                None if used > MAX_PROCESSOR_TIME || begun.elapsed() > MAX_TIME => {
+                    timeout = format!(
+                        "seed {seed} timed out after {:.0?}, with {used:.0?} of processor time\n",
+                        begun.elapsed()
+                    );
                     process.kill().and_then(|()| process.wait()).expect("the process is ours");
                     break false;
                 }
-                None => std::thread::sleep(Duration::from_millis(5)),
+                None => std::thread::sleep(Duration::from_millis(20)),
             }
         };
-        let text = fs::read_to_string(&output).unwrap_or_default();
+        let text = fs::read_to_string(&output).unwrap_or_default() + &timeout;
         fs::remove_dir_all(&dir).and_then(|()| fs::remove_file(&output)).expect("the folder is writable");
         ProcessOutput { seed, good, text }
     }
+}
+
+/// What a process has used so far; nothing if it has ended.
+fn processor_time(pid: u32) -> Duration {
+    let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed()));
+    clock.and_then(ClockId::now).map_or(Duration::ZERO, Duration::from)
 }
 
 impl Drop for Processes {

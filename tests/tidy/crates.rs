@@ -41,8 +41,8 @@ fn dependency_complaint(folder: &str, dependency: &str) -> Option<String> {
     if let Some((_, users)) = CONFINED.iter().find(|(name, users)| *name == dependency && !users.contains(&folder)) {
         return Some(format!("src/{folder} depends on {dependency}, which only {} may", users.join(", ")));
     }
-    // The command line runs nodes and opens their files, through the library of the server alone.
-    if folder.starts_with("cli/") && dependency == "quorate-server" {
+    // Two crates of the command line run nodes and open their files, through the library of the server alone.
+    if ["cli/admin", "cli/daemon"].contains(&folder) && dependency == "quorate-server" {
         return None;
     }
     let is_of_node = dependency.strip_prefix("quorate-").is_some_and(|name| NODE.contains(&name));

@@ -6,7 +6,7 @@ use crate::lexer::{Placed, Token, tokens};
 const RANKS: [(&str, u32); 6] = [("engine", 5), ("graph", 4), ("schema", 3), ("store", 3), ("caveat", 2), ("model", 1)];
 
 /// Modules that import no layer but the model, and that every layer above the model may import.
-const LEAVES: [&str; 2] = ["enforcement", "text_encoding"];
+const LEAVES: [&str; 3] = ["enforcement", "mutant", "text_encoding"];
 
 /// Whether code in module `from` may name module `to`; if not, why.
 pub(crate) fn may_import(from: &str, to: &str) -> Result<(), String> {

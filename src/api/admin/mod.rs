@@ -22,7 +22,6 @@ pub(super) use consistency::Consistency;
 pub(super) use edge::Edge;
 pub(super) use history::History;
 pub(super) use keys::Keys;
-pub use schema::from_planned;
 pub(super) use schema::{SchemaHistory, SchemaPlanning};
 pub(super) use shadow::Shadows;
 pub(super) use stores::Stores;

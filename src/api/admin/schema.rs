@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use quorate_convert::from_planned;
 use quorate_core::model::{Language, SchemaVersionId};
-use quorate_core::schema::SchemaChange;
 use quorate_service::{Obstacle, SchemaPlan, SchemaVersion, SchemaVersions, Services};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanService;
@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::history::from_record;
 use super::{playground, releases};
-use crate::authzed::{call, from_change};
+use crate::authzed::call;
 use crate::to_status;
 
 /// Reports the effects of a schema change before it is made.
@@ -181,67 +181,10 @@ fn from_plan(plan: SchemaPlan, language: Language) -> wire::PlanSchemaResponse {
     }
 }
 
-/// The message for a change to a schema in this language.
-#[must_use]
-pub fn from_planned(change: SchemaChange, language: Language) -> wire::PlannedChange {
-    let mut previous_expression = String::new();
-    let mut expression = String::new();
-    if let SchemaChange::PermissionExpressionChanged { previous, current, .. } = &change {
-        (previous_expression, expression) = (previous.to_text(language), current.to_text(language));
-    }
-    if let SchemaChange::CaveatExpressionChanged { caveat, previous } = &change {
-        (previous_expression, expression) = (previous.clone(), caveat.expression.clone());
-    }
-    let subject_type = match &change {
-        SchemaChange::SubjectTypeAdded(of, allowed) | SchemaChange::SubjectTypeRemoved(of, allowed) => {
-            of.attribute.map_or_else(|| allowed.to_string(), |attribute| attribute.to_string())
-        }
-        SchemaChange::DefinitionAdded(_)
-        | SchemaChange::DefinitionRemoved(_)
-        | SchemaChange::DefinitionCommentChanged(_)
-        | SchemaChange::RelationAdded(_)
-        | SchemaChange::RelationRemoved(_)
-        | SchemaChange::RelationCommentChanged(_)
-        | SchemaChange::PermissionAdded(_)
-        | SchemaChange::PermissionRemoved(_)
-        | SchemaChange::PermissionCommentChanged(_)
-        | SchemaChange::PermissionExpressionChanged { .. }
-        | SchemaChange::CaveatAdded(_)
-        | SchemaChange::CaveatRemoved(_)
-        | SchemaChange::CaveatCommentChanged(_)
-        | SchemaChange::CaveatExpressionChanged { .. }
-        | SchemaChange::ParameterAdded(_)
-        | SchemaChange::ParameterRemoved(_)
-        | SchemaChange::ParameterTypeChanged { .. } => String::new(),
-    };
-    wire::PlannedChange { change: Some(from_change(change)), subject_type, previous_expression, expression }
-}
-
 fn from_obstacle(obstacle: Obstacle) -> wire::SchemaObstacle {
     wire::SchemaObstacle {
         reason: obstacle.reason,
         relationships: obstacle.relationships,
         examples: obstacle.examples.iter().map(ToString::to_string).collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_core::schema::{diff, spicedb};
-
-    use super::*;
-
-    #[test]
-    fn a_subject_type_is_told_with_its_traits() {
-        let schema = |types: &str| {
-            let text = format!("use expiration definition user {{}} definition vault {{ relation keeper: {types} }}");
-            spicedb::parse(&text).expect("valid")
-        };
-        let old = schema("user | user with expiration");
-        let new = schema("user | user:*");
-        let changes = diff(&old, &new).expect("few").into_iter().map(|change| from_planned(change, Language::Spicedb));
-        let mut told: Vec<_> = changes.map(|planned| (planned.change.is_some(), planned.subject_type)).collect();
-        told.sort();
-        assert_eq!(told, [(true, "user with expiration".to_owned()), (true, "user:*".to_owned())]);
     }
 }

@@ -5,6 +5,7 @@
 
 mod audit;
 mod backup;
+mod backup_folder;
 pub mod cluster;
 mod health;
 mod key;
@@ -14,15 +15,11 @@ mod store;
 
 pub use audit::AuditArgs;
 pub use backup::BackupArgs;
+pub use backup_folder::open_backup;
 pub use cluster::ClusterArgs;
 pub use health::HealthArgs;
 pub use key::KeyArgs;
-use quorate::text_format::relationship_syntax;
-use quorate::{api, config, model, node, raft, security, text_encoding, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    backup_folder, call_error, connection, duration, failure, file_permissions, input_file, interrupt, output, tls,
-};
 pub use recover::RecoverArgs;
 pub use restore::RestoreArgs;
 pub use store::StoreArgs;

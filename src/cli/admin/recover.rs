@@ -3,13 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate::node::Recovery;
+use quorate::raft::SurvivalReport;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::file_permissions;
+use quorate_cli_common::output::{note, print_line};
 use serde_json::{Value, json};
-
-use crate::failure::{Exit, Failure};
-use crate::file_permissions;
-use crate::node::Recovery;
-use crate::output::{note, print_line};
-use crate::raft::SurvivalReport;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use quorate::node::Restoration;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_line, progress};
 use serde_json::json;
 
 use crate::backup_folder::{Access, Repository};
-use crate::failure::{Exit, Failure};
-use crate::node::Restoration;
-use crate::output::{note, print_line, progress};
 use crate::recover::note_next_steps;
 
 const EXAMPLES: &str = "\
@@ -44,7 +44,7 @@ pub struct RestoreArgs {
 }
 
 pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
-    let failed = |error: crate::node::RestorationError| Failure::new(error.to_string());
+    let failed = |error: quorate::node::RestorationError| Failure::new(error.to_string());
     let repository = Repository::open(&args.from, Access::Shared)?;
     let manifest = repository.pick(args.at.as_deref())?;
     if repository.is_stale(&manifest.name()) {
@@ -62,7 +62,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
         bar.inc(file.bytes);
     }
     bar.finish_and_clear();
-    let taken = u64::try_from(manifest.created_ms).ok().map(crate::model::TimestampMs);
+    let taken = u64::try_from(manifest.created_ms).ok().map(quorate_core::model::TimestampMs);
     let founded = restoration.perform(manifest.backed_up, args.keep_zookies, taken).await.map_err(failed)?;
     let old = manifest.backed_up;
     if args.json {

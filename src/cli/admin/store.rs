@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 
 use clap::Subcommand;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, print_answer, print_line, table};
+use quorate_core::model::{StoreName, StoreRef};
+use quorate_wire::openfga::v1 as openfga;
+use quorate_wire::quorate::v1::{CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, Store};
 use serde_json::{Value, json};
-
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::model::{StoreName, StoreRef};
-use crate::output::{Output, print_answer, print_line, table};
-use crate::wire::openfga::v1 as openfga;
-use crate::wire::quorate::v1::{CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, Store};
 
 /// The arguments of `quorate store`.
 #[derive(Debug, clap::Args)]

@@ -1,11 +1,11 @@
 //! Two kinds of the same load in short turns, so that whatever else the machine does falls on both alike.
 
+use quorate_cli_common::failure::Failure;
 use serde_json::Value;
 
 use super::BenchArgs;
 use super::load_generator::{Levels, LoadLevel, LoadResult, LoadSetup};
 use super::prepared_workload::PreparedWorkload;
-use crate::failure::Failure;
 
 /// Turns of each level, half of them of the second kind: first, second, second, first, and again. So neither is always the
 /// later one.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use prost::Message;
 use prost::bytes::{BufMut, Bytes};
+use quorate_core::model::limits;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, EncodeBuf, Encoder};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -23,7 +24,6 @@ use super::operation::{
     Call, Listing, Operation, verify_bulk, verify_check, verify_health, verify_import, verify_openfga_check,
     verify_range,
 };
-use crate::model::limits;
 
 /// How an operation that was answered came out.
 #[derive(Debug)]

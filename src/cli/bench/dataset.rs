@@ -5,13 +5,12 @@
 //! part's. So one loaded dataset serves every workload.
 
 use clap::ValueEnum;
-use rand::RngExt;
-use rand::rngs::StdRng;
-
-use crate::wire::authzed::v1::{
+use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequestItem, CheckPermissionRequest, Consistency, ObjectReference, Relationship,
     SubjectReference,
 };
+use rand::RngExt;
+use rand::rngs::StdRng;
 
 /// Fewest relationships that have room for every part.
 pub(super) const MIN_RELATIONSHIPS: u64 = 1000;
@@ -606,7 +605,7 @@ pub(crate) fn edge(
 mod tests {
     use std::collections::{HashMap, HashSet};
 
-    use quorate::wire::authzed::v1::ObjectReference;
+    use quorate_wire::authzed::v1::ObjectReference;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 

@@ -3,22 +3,22 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
+use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, NodeClient};
-use tonic::Code;
-
-use super::dataset::{Dataset, Question};
-use crate::call_error::CallError;
-use crate::consistency::fully_consistent;
-use crate::failure::Failure;
-use crate::output::progress;
-use crate::wire::authzed::v1::check_bulk_permissions_pair::Response;
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::progress;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, Consistency, ImportBulkRelationshipsRequest, ReadSchemaRequest, Relationship,
     RelationshipUpdate, WriteRelationshipsRequest, WriteSchemaRequest, ZedToken,
 };
+use tonic::Code;
+
+use super::dataset::{Dataset, Question};
 
 /// One load of data, or one wait for a node, may take so long.
 pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(120);

@@ -4,6 +4,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use quorate_cli_common::failure::Failure;
+use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
+use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_response::Message as Told;
+use quorate_wire::quorate::v1::{
+    ConfirmIndex, FollowRequest, FollowScope, HeldState, LeavePoints, PointQuestion, RegisterPoint, RenewLease,
+};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
@@ -13,13 +20,6 @@ use tonic::Status;
 use tonic::transport::Endpoint;
 
 use super::connection::RequestMetadata;
-use crate::failure::Failure;
-use crate::wire::quorate::v1::edge_service_client::EdgeServiceClient;
-use crate::wire::quorate::v1::follow_request::Message as Word;
-use crate::wire::quorate::v1::follow_response::Message as Told;
-use crate::wire::quorate::v1::{
-    ConfirmIndex, FollowRequest, FollowScope, HeldState, LeavePoints, PointQuestion, RegisterPoint, RenewLease,
-};
 
 /// Points that connect at the same time.
 const MAX_CONNECTING: usize = 50;

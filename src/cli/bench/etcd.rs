@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
 use prost::bytes::Bytes;
+use quorate_cli_common::failure::Failure;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -13,7 +14,6 @@ use super::dataset::{Dataset, Distribution, DistributionSampler, Question};
 use super::messages::{PutRequest, RangeRequest, TxnOperation, TxnRequest};
 use super::operation::{Call, Expected, Operation};
 use super::operation_sequence::{ETCD_VALUE, etcd_key};
-use crate::failure::Failure;
 
 /// Puts in a transaction; etcd takes 128.
 const PUTS: u64 = 100;

@@ -33,14 +33,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use quorate::{model, service, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::ConnectionArgs;
-use quorate_cli_common::{call_error, consistency, duration, failure, output};
+use quorate_cli_common::duration::parse_timeout;
 use run::run;
 use workload::{Workload, WorkloadArgs};
-
-use crate::duration::parse_timeout;
 
 const EXAMPLES: &str = "\
 Examples:

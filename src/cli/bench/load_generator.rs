@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::failure::Failure;
 use tokio::task::LocalSet;
 use tonic::transport::Endpoint;
 
@@ -18,7 +19,6 @@ use super::connection::{NodeConnection, OperationResult, RequestMetadata};
 use super::dataset::Question;
 use super::measurements::{MeasurementWindow, Measurements, OperationTimes, ProcessUsage};
 use super::operation_sequence::OperationSequence;
-use crate::failure::Failure;
 
 /// For threads to start.
 const HEAD_START: Duration = Duration::from_millis(50);

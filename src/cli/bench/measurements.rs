@@ -6,11 +6,11 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use quorate_cli_common::failure::Failure;
 use tonic::Status;
 
 use super::connection::OperationResult;
 use super::operation::Operation;
-use crate::failure::Failure;
 
 /// Wrong answers that are told in full.
 const MAX_SHOWN_ERRORS: usize = 5;
@@ -226,7 +226,7 @@ fn parse(stat: &str, status: &str) -> Option<ProcessUsage> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::authzed::v1::Consistency;
+    use quorate_wire::authzed::v1::Consistency;
 
     use super::*;
     use crate::dataset::Question;

@@ -140,7 +140,7 @@ pub(super) struct TxnOperation {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use quorate::wire::authzed::v1 as wire;
+    use quorate_wire::authzed::v1 as wire;
 
     use super::*;
 
@@ -150,7 +150,7 @@ mod tests {
         let check =
             wire::CheckPermissionResponse { checked_at: token.clone(), permissionship: 2, ..Default::default() };
         assert_eq!(CheckResponse::decode(check.encode_to_vec().as_slice()).unwrap().permissionship, 2);
-        let allowed = quorate::wire::openfga::v1::CheckResponse { allowed: true, ..Default::default() };
+        let allowed = quorate_wire::openfga::v1::CheckResponse { allowed: true, ..Default::default() };
         assert!(OpenfgaCheckResponse::decode(allowed.encode_to_vec().as_slice()).unwrap().allowed);
         let item = wire::CheckBulkPermissionsResponseItem { permissionship: 1, ..Default::default() };
         let pair = wire::CheckBulkPermissionsPair {

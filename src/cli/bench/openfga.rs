@@ -5,6 +5,13 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::StoreRef;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::{CheckPermissionRequest, Consistency, ObjectReference};
+use quorate_wire::openfga::v1::{
+    CheckRequest, CheckRequestTupleKey, ConsistencyPreference, CreateStoreRequest, ListStoresRequest,
+};
 use serde_json::json;
 
 use super::ab_comparison::{ComparisonSummary, alternate};
@@ -17,13 +24,6 @@ use super::operation_sequence::WriteMethod;
 use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::workload::{Workload, empty};
 use super::{BenchArgs, ReadConsistency};
-use crate::failure::Failure;
-use crate::model::StoreRef;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::{CheckPermissionRequest, Consistency, ObjectReference};
-use crate::wire::openfga::v1::{
-    CheckRequest, CheckRequestTupleKey, ConsistencyPreference, CreateStoreRequest, ListStoresRequest,
-};
 
 /// What the store is called.
 const STORE: &str = "quorate-benchmark";
@@ -169,8 +169,8 @@ fn compare(measured: &[LoadResult]) -> ComparisonSummary {
 
 #[cfg(test)]
 mod tests {
-    use quorate::schema::{openfga, spicedb};
-    use quorate::wire::authzed::v1::Consistency;
+    use quorate_core::schema::{openfga, spicedb};
+    use quorate_wire::authzed::v1::Consistency;
 
     use super::super::dataset::Question;
     use super::super::report::tests::level;
@@ -191,8 +191,9 @@ mod tests {
 
     #[test]
     fn both_languages_have_the_same_relations() {
-        let names = |schema: quorate::schema::Schema| {
-            let names = |(of, it): (_, quorate::schema::Definition)| (of, it.members.into_keys().collect::<Vec<_>>());
+        let names = |schema: quorate_core::schema::Schema| {
+            let names =
+                |(of, it): (_, quorate_core::schema::Definition)| (of, it.members.into_keys().collect::<Vec<_>>());
             schema.definitions.into_iter().map(names).collect::<Vec<_>>()
         };
         let zed = spicedb::parse(super::super::dataset::SCHEMA).expect("valid");

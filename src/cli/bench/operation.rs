@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use prost::Message;
 use prost::bytes::Bytes;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 
 use super::messages::{
     BulkCheckResponse, CheckResponse, HealthResponse, ImportResponse, LookupResponse, OpenfgaCheckResponse,
     RangeResponse,
 };
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
 
 /// `SERVING` of the health protocol.
 const SERVING: i32 = 1;

@@ -4,6 +4,11 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use prost::bytes::Bytes;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::relationship_update::Operation as Change;
+use quorate_wire::authzed::v1::{
+    Consistency, ImportBulkRelationshipsRequest, Relationship, RelationshipUpdate, WriteRelationshipsRequest, ZedToken,
+};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -11,11 +16,6 @@ use super::connection::OperationResult;
 use super::dataset::{Flat, Question, edge};
 use super::messages::PutRequest;
 use super::operation::{Call, Expected, Operation};
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::relationship_update::Operation as Change;
-use crate::wire::authzed::v1::{
-    Consistency, ImportBulkRelationshipsRequest, Relationship, RelationshipUpdate, WriteRelationshipsRequest, ZedToken,
-};
 
 /// Documents of a client that reads its own writes.
 const OWN_DOCUMENTS: usize = 64;
@@ -240,7 +240,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use prost::Message;
-    use quorate::wire::authzed::v1::CheckPermissionRequest;
+    use quorate_wire::authzed::v1::CheckPermissionRequest;
     use rand::SeedableRng;
 
     use super::*;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_wire::authzed::v1::consistency::Requirement;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -12,7 +13,6 @@ use super::operation::Operation;
 use super::operation_sequence::{NewRelationships, OperationCycle, OperationSequence, ReadYourWrites, WriteMethod};
 use super::workload::{Workload, WorkloadArgs};
 use super::{BenchArgs, ReadConsistency};
-use crate::wire::authzed::v1::consistency::Requirement;
 
 /// What is to be prepared.
 pub(super) struct WorkloadSpec<'a> {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use comfy_table::Table;
 use hdrhistogram::Histogram;
+use quorate_cli_common::output::table;
 use serde_json::{Value, json};
 
 use super::dataset_import::ImportResult;
 use super::load_generator::{LoadLevel, LoadResult};
-use crate::output::table;
 
 /// The part of the operations, and what it is called.
 const QUANTILES: [(f64, &str); 4] = [(0.5, "p50"), (0.9, "p90"), (0.99, "p99"), (0.999, "p99.9")];

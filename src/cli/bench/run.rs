@@ -1,7 +1,11 @@
 //! A whole run: the data, the levels of load, the report.
 
-use quorate::consistency::Zookie;
 use quorate_cli_common::connection::DEFAULT_TIMEOUT;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
+use quorate_convert::Zookie;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::quorate::v1::HeldState;
 use tonic::transport::Endpoint;
 
 use super::ab_comparison::ComparisonSummary;
@@ -14,10 +18,6 @@ use super::report::{self, RunSettings};
 use super::target::Target;
 use super::workload::Workload;
 use super::{BenchArgs, openfga, plot, shadow_overhead};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note};
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::quorate::v1::HeldState;
 
 pub(crate) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
     let dataset = Dataset::new(args.tuples.max(MIN_RELATIONSHIPS), args.seed);

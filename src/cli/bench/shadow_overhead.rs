@@ -2,6 +2,10 @@
 
 use parking_lot::Mutex;
 use quorate_cli_common::connection::{Connection, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::RolloutShare;
+use quorate_wire::quorate::v1::other_schema::Schema;
+use quorate_wire::quorate::v1::{GetShadowRequest, OtherSchema, StartShadowRequest, StopShadowRequest};
 use serde_json::{Value, json};
 
 use super::BenchArgs;
@@ -10,10 +14,6 @@ use super::dataset::SCHEMA;
 use super::load_generator::{LoadResult, LoadSetup};
 use super::prepared_workload::PreparedWorkload;
 use super::report::time;
-use crate::failure::Failure;
-use crate::service::RolloutShare;
-use crate::wire::quorate::v1::other_schema::Schema;
-use crate::wire::quorate::v1::{GetShadowRequest, OtherSchema, StartShadowRequest, StopShadowRequest};
 
 /// What the shadow came to.
 #[derive(Debug, Default)]

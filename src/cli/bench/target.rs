@@ -4,6 +4,9 @@
 use std::sync::Arc;
 
 use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::Failure;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use tonic::transport::Endpoint;
 
 use super::connection::{NodeConnection, RequestMetadata};
@@ -13,9 +16,6 @@ use super::operation_sequence::WriteMethod;
 use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::workload::Workload;
 use super::{BenchArgs, ReadConsistency, dataset_import, etcd, openfga, workload};
-use crate::failure::Failure;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::{Consistency, ZedToken};
 
 /// What is measured.
 pub(super) enum Target {

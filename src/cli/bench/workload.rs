@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use clap::ValueEnum;
+use quorate_cli_common::failure::Failure;
+use quorate_wire::authzed::v1::{
+    CheckBulkPermissionsRequest, Consistency, LookupResourcesRequest, LookupSubjectsRequest, ObjectReference,
+    SubjectReference,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::dataset::{DEEPEST, Dataset, Distribution, DistributionSampler, LIST_SIZES, List, Question, Shape};
 use super::messages::HealthRequest;
 use super::operation::{Call, Expected, Operation};
-use crate::failure::Failure;
-use crate::wire::authzed::v1::{
-    CheckBulkPermissionsRequest, Consistency, LookupResourcesRequest, LookupSubjectsRequest, ObjectReference,
-    SubjectReference,
-};
 
 /// Requests prepared for a workload that asks at random.
 const PREPARED: u64 = 1 << 16;

@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use quorate_wire::quorate::v1::{WaitEnforcedRequest, WaitEnforcedResponse};
 use serde_json::{Value, json};
 use tonic::metadata::MetadataMap;
 
@@ -11,7 +12,6 @@ use crate::connection::{AWAIT_TIMEOUT, ConnectionArgs};
 use crate::consistency::parse_zookie;
 use crate::failure::{Exit, Failure};
 use crate::output::{note, print_line};
-use crate::wire::quorate::v1::{WaitEnforcedRequest, WaitEnforcedResponse};
 
 const EXAMPLES: &str = "\
 Examples:

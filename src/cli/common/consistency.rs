@@ -1,14 +1,14 @@
 //! How fresh an answer must be: as flags, and in requests.
 
 use clap::ValueEnum;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use tonic::metadata::MetadataMap;
 
 use crate::connection::ConnectionArgs;
 use crate::failure::Failure;
 use crate::output::note;
 use crate::past::PastArgs;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::{Consistency, ZedToken};
 
 /// The consistency of a read.
 #[derive(Debug, Clone, Default, clap::Args)]

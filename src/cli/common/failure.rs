@@ -2,10 +2,8 @@
 
 use std::process::ExitCode;
 
+use quorate_core::text_encoding::{look_alike, printable, printable_lines};
 use serde_json::{Value, json};
-
-use crate::config::ConfigError;
-use crate::text_encoding::{look_alike, printable, printable_lines};
 
 /// The exit codes, as the help documents them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -182,11 +180,5 @@ impl Failure {
         let line: String = self.message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         let hint = self.hint.as_ref().map(|hint| format!("\n{bold}hint:{plain} {}", printable_lines(hint)));
         format!("{red}error:{plain} {}{}", printable(&line), hint.unwrap_or_default())
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::usage(error.to_string())
     }
 }

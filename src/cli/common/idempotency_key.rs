@@ -1,11 +1,11 @@
 //! The idempotency key of a write: with it, the write takes effect once, however often it is sent.
 
 use quorate_client::internal::{random_idempotency_key, to_metadata};
+use quorate_core::model::IdempotencyKey;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::call_error::CallError;
 use crate::failure::{Exit, Failure};
-use crate::model::IdempotencyKey;
 
 /// The flag of commands that write.
 #[derive(Debug, Clone, clap::Args)]

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
+use quorate_core::text_encoding::TextReader;
+use quorate_validation::text_format::file_kind::FileKind;
+
 use crate::failure::Failure;
-use crate::file_kind::FileKind;
-use crate::text_encoding::TextReader;
 
 /// Opens `path` as text, or standard input for `-`. Returns the size too, if it is known.
 pub fn open(path: &Path) -> Result<(Box<dyn BufRead + Send>, Option<u64>), Failure> {

@@ -4,7 +4,6 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod await_enforced;
-pub mod backup_folder;
 pub mod call_error;
 pub mod command;
 pub mod connection;
@@ -23,6 +22,3 @@ pub mod text_file;
 pub mod tls;
 pub mod write_record;
 pub mod zed_backup;
-
-use quorate::text_format::{file_kind, relationship_syntax};
-use quorate::{config, model, node, raft, telemetry, text_encoding, validation, wire};

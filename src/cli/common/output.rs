@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use comfy_table::{Row, Table, presets};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
+use quorate_core::text_encoding::{is_unprintable, printable, printable_lines};
 use serde_json::Value;
 
 use crate::failure::{Exit, Failure};
-use crate::text_encoding::{is_unprintable, printable, printable_lines};
 
 /// The writes of this process to its output. A reader that takes nothing makes them wait, for ever if need be.
 static WRITES: Writes = Writes::new();

@@ -1,13 +1,38 @@
 //! The flags of a question about the past.
 
-use std::path::PathBuf;
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::backup_folder::{BackupChoice, OpenBackup};
+use futures::future::LocalBoxFuture;
+use quorate_core::model::TimestampMs;
+use quorate_validation::text_format::relationship_syntax::parse_time;
+
 use crate::connection::{ConnectionArgs, PastQuestion};
 use crate::failure::Failure;
-use crate::model::TimestampMs;
-use crate::relationship_syntax::parse_time;
+
+/// What a backup must contain.
+#[derive(Debug, Clone, Copy)]
+pub enum BackupChoice<'a> {
+    /// The state at this time.
+    Time(TimestampMs),
+    /// The state of this zookie.
+    Zookie(&'a str),
+}
+
+/// A backup that this process serves to itself.
+#[derive(Debug)]
+pub struct ServedBackup {
+    /// Where it answers.
+    pub endpoint: String,
+    /// The key that it accepts.
+    pub key: String,
+    /// It answers as long as this lives.
+    pub _server: Box<dyn Debug + Send + Sync>,
+}
+
+/// Serves a backup from a folder. That takes a node's code, which the commands do without: the program hands it in.
+pub type BackupOpener = for<'a> fn(&'a Path, BackupChoice<'a>) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>>;
 
 /// The time that a command asks about, and where it is looked up.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -44,11 +69,15 @@ impl PastArgs {
             (None, None) if self.has_backup() => return Err(Failure::usage("--backup needs the time: add --at")),
             (None, None) => return Ok(connection.clone()),
         };
-        let backup = match &self.backup {
-            Some(folder) => Some(OpenBackup::open(folder, choice).await?),
-            None => None,
+        let backup = match (&self.backup, connection.backup_opener) {
+            (Some(folder), Some(open)) => Some(open(folder, choice).await?),
+            (Some(_), None) => return Err(Failure::usage("this command cannot ask a backup: leave out --backup")),
+            (None, _) => None,
         };
-        let connection = backup.as_ref().map_or_else(|| connection.clone(), |backup| backup.connect(connection));
+        let connection = match &backup {
+            Some(backup) => connection.redirected(backup.endpoint.clone(), backup.key.clone()),
+            None => connection.clone(),
+        };
         Ok(connection.about_past(Arc::new(PastQuestion::new(self.at, backup))))
     }
 }

@@ -1,11 +1,11 @@
 //! Reads the schema of a store from a node, for commands that validate something against it.
 
-use quorate::schema::{self, Schema, SchemaError};
+use quorate_core::model::Language;
+use quorate_core::schema::{self, Schema, SchemaError};
+use quorate_wire::authzed::v1::ReadSchemaRequest;
 
 use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::failure::Failure;
-use crate::model::Language;
-use crate::wire::authzed::v1::ReadSchemaRequest;
 
 /// The schema of the store, and its language.
 pub async fn read(connection: &ConnectionArgs) -> Result<(Language, Schema), Failure> {

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Component, Path};
 
-use crate::validation::Files;
-pub use crate::validation::{TextFileError, read_text as read_from};
+use quorate_validation::Files;
+pub use quorate_validation::{TextFileError, read_text as read_from};
 
 /// The files on this machine.
 pub struct Disk;

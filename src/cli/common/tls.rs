@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 pub use quorate_client::internal::{HTTP, HTTPS};
+use quorate_core::text_encoding;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::failure::Failure;
-use crate::text_encoding;
 
 /// How nodes, and this command, prove their identity.
 #[derive(Debug, Clone, Default, clap::Args)]

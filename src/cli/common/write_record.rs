@@ -2,11 +2,11 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost_types::Timestamp;
+use quorate_core::model::limits;
+use quorate_wire::quorate::v1::WriteRecord;
 use serde_json::{Value, json};
 
 use crate::connection::ConnectionArgs;
-use crate::model::limits;
-use crate::wire::quorate::v1::WriteRecord;
 
 /// What stands for the key of a write from before the cluster kept records.
 const NO_RECORD: &str = "(no record)";

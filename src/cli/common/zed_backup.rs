@@ -14,9 +14,9 @@ use apache_avro::types::Value;
 use apache_avro::{Codec, Reader, Schema, Writer};
 use prost::Message;
 use prost_types::{Struct, Timestamp};
+use quorate_wire::authzed::v1::{ContextualizedCaveat, ObjectReference, Relationship, SubjectReference};
 
 use crate::failure::Failure;
-use crate::wire::authzed::v1::{ContextualizedCaveat, ObjectReference, Relationship, SubjectReference};
 
 #[cfg(test)]
 mod fuzz;

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use quorate::schema::Schema;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::store_schema;
 use quorate_connect::mapping::Mapping;
 use quorate_connect::postgres::PreviewError;
 use quorate_connect::preview::Preview;
 use quorate_connect::{kafka, postgres, scim};
+use quorate_core::model::Tuple;
+use quorate_core::schema::Schema;
+use quorate_validation::text_format::relationship_syntax::{RelationshipText, relationship_to_wire};
 use serde_json::json;
 
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, invalid_mapping};
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::Tuple;
-use crate::output::{Output, note};
-use crate::relationship_syntax::{RelationshipText, relationship_to_wire};
-use crate::store_schema;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -19,20 +19,14 @@ mod wait;
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate::text_format::relationship_syntax;
-use quorate::{config, model, wire};
+use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    call_error, connection, duration, failure, interrupt, output, shutdown, store_schema, text_file,
-};
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
 use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi};
+use quorate_wire::quorate::v1;
 use tonic::Code;
-
-use crate::call_error::CallError;
-use crate::connection::Connection;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::wire::quorate::v1;
 
 /// The arguments of `quorate connect`.
 #[derive(Debug, clap::Args)]

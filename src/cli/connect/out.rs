@@ -8,7 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate::schema::{AllowedSubject, Question, Schema};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, print_line};
+use quorate_cli_common::text_file;
 use quorate_connect::cluster_api::ClusterResult;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, plan_tables};
@@ -17,7 +21,16 @@ use quorate_connect::out::{
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
 };
 use quorate_connect::postgres::{Address, schema_name, validate_statements};
+use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
+use quorate_io::variable;
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
+use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_response::Message;
+use quorate_wire::quorate::v1::{
+    FollowRequest, FollowResponse, FollowScope, GetFloorsRequest, ListSourcesRequest, Source,
+};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,22 +38,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::call_error::CallError;
-use crate::config::variable;
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
 use crate::explain;
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note, print_line};
-use crate::relationship_syntax::RelationshipText;
 use crate::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
 use crate::source_args::{failed, invalid_mapping, read_password};
-use crate::text_file;
-use crate::wire::authzed::v1::{WatchRequest, WatchResponse};
-use crate::wire::quorate::v1::follow_request::Message as Word;
-use crate::wire::quorate::v1::follow_response::Message;
-use crate::wire::quorate::v1::{
-    FollowRequest, FollowResponse, FollowScope, GetFloorsRequest, ListSourcesRequest, Source,
-};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OutCommand {
@@ -80,7 +80,7 @@ pub(crate) struct CheckArgs {
 pub(super) async fn check(connection: &ConnectionArgs, args: CheckArgs) -> Result<Exit, Failure> {
     let outline = args.target.outline()?;
     let to = args.target.to()?;
-    let (_, schema) = crate::store_schema::read(connection).await?;
+    let (_, schema) = quorate_cli_common::store_schema::read(connection).await?;
     let mut output = Output::new();
     match outline.what() {
         OutputContent::Permissions { questions, .. } => {

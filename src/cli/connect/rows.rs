@@ -1,13 +1,13 @@
 //! `quorate connect sources rows`.
 
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, table};
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::quorate::v1::{ReadSourceRowsRequest, RowState, SourceRow};
 use serde_json::json;
 
 use super::source_args::stored_table;
-use crate::connection::Connection;
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, table};
-use crate::relationship_syntax::RelationshipText;
-use crate::wire::quorate::v1::{ReadSourceRowsRequest, RowState, SourceRow};
 
 const EXAMPLES: &str = "\
 Examples:

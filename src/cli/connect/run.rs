@@ -8,11 +8,18 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::note;
+use quorate_cli_common::shutdown::stop_without_parent;
 use quorate_connect::error::ConnectorError;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::metrics::{ConnectorMetrics, Metered};
 use quorate_connect::source_lease::SourceClaim;
 use quorate_connect::{json_lines, kafka, postgres, scim};
+use quorate_validation::text_format::relationship_syntax::{NamingRules, parse_tuple};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -20,13 +27,6 @@ use super::check::for_store;
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, host_name, invalid_mapping, missing};
 use crate::ConnectorClient;
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::output::note;
-use crate::relationship_syntax::{NamingRules, parse_tuple};
-use crate::shutdown::stop_without_parent;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -108,7 +108,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let stop = CancellationToken::new();
     let listening = stop_when_asked(stop.clone())?;
     if args.exit_with_parent {
-        stop_without_parent(stop.clone());
+        stop_without_parent(stop.clone(), || ());
     }
     let screen = ProgressDisplay::new();
     let on_event = |news: ConnectorEvent| {
@@ -236,7 +236,7 @@ impl ProgressDisplay {
         };
         if is_progress {
             if let Some(bar) = &self.bar {
-                bar.set_message(quorate::text_encoding::printable(&text).into_owned());
+                bar.set_message(quorate_core::text_encoding::printable(&text).into_owned());
                 bar.tick();
                 return;
             }

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_cli_common::failure::Failure;
 use quorate_connect::cluster_api::{ClusterError, ClusterResult};
 use quorate_connect::mapping::ScimSettings;
 use quorate_connect::scim::{BearerTokens, RevocationApi, ScimEndpoint};
+use quorate_core::model::ObjectRef;
 use quorate_io::{Certificate, TlsFiles};
+use quorate_validation::text_format::relationship_syntax::object_to_wire;
+use quorate_wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, WaitEnforcedRequest};
 
 use super::source_args::host_name;
 use super::{CALL_TIMEOUT, ConnectorClient, explain};
-use crate::failure::Failure;
-use crate::model::ObjectRef;
-use crate::relationship_syntax::object_to_wire;
-use crate::wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, WaitEnforcedRequest};
 
 /// What differs between the connectors of one identity provider.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -2,14 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::text_file;
 use quorate_connect::error::ConnectorError;
 use quorate_connect::kafka;
 use quorate_connect::mapping::{Mapping, Problem, ScimSettings};
 use quorate_connect::postgres::Address;
-
-use crate::config::variable;
-use crate::failure::{Exit, Failure};
-use crate::text_file;
+use quorate_io::variable;
 
 /// The maximum size of a mapping file.
 const MAPPING_BYTES: usize = 4 << 20;

@@ -3,21 +3,21 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, print_answer, print_line, table};
 use quorate_connect::postgres::ServerLog;
 use quorate_connect::scim;
 use quorate_connect::source_registration::register;
+use quorate_wire::quorate::v1::{
+    ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest, Source,
+    SourceCounts, SourceFindings, SourceProgress,
+};
 use serde_json::json;
 
 use super::rows::{self, RowsArgs};
 use super::source_args::{AddressArgs, Location, failed, read_mapping, stored_table};
 use crate::ConnectorClient;
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note, print_answer, print_line, table};
-use crate::wire::quorate::v1::{
-    ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest, Source,
-    SourceCounts, SourceFindings, SourceProgress,
-};
 
 const LIST: &str = "\
 Examples:

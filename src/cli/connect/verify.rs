@@ -3,6 +3,9 @@
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use std::time::Duration;
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::postgres::{Comparison, Difference, PostgresConnector, verify};
 use quorate_connect::source_lease::SourceClaim;
@@ -12,9 +15,6 @@ use tokio_util::sync::CancellationToken;
 use super::check::for_store;
 use super::source_args::{SourceArgs, failed, missing};
 use crate::ConnectorClient;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note};
 
 const EXAMPLES: &str = "\
 Examples:

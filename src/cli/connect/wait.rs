@@ -3,13 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{counted, note, print_answer};
 use quorate_connect::postgres::{Lsn, end_of_record, parse_lsn};
+use quorate_wire::quorate::v1::{ListSourcesRequest, ReadSourceRowsRequest, RowState, WaitForSourceRequest};
 use serde_json::json;
-
-use crate::connection::{Connection, ConnectionArgs};
-use crate::failure::{Exit, Failure};
-use crate::output::{counted, note, print_answer};
-use crate::wire::quorate::v1::{ListSourcesRequest, ReadSourceRowsRequest, RowState, WaitForSourceRequest};
 
 const EXAMPLES: &str = "\
 Examples:

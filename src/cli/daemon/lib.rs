@@ -10,13 +10,7 @@ mod serve_testing;
 
 pub use dev::DevArgs;
 pub use edge::EdgeArgs;
-use quorate::text_format::relationship_syntax;
-use quorate::{clock, config, model, node, raft, security, telemetry, text_encoding, validation, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    await_enforced, call_error, connection, duration, failure, file_permissions, output, shutdown, store_schema,
-    text_file, tls,
-};
 pub use serve::ServeArgs;
 pub use serve_testing::ServeTestingArgs;
 

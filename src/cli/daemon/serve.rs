@@ -2,15 +2,16 @@
 
 use std::path::PathBuf;
 
-use crate::config::{LogFormat, NodeOverrides};
-use crate::failure::{Exit, Failure};
-use crate::file_permissions;
-use crate::node;
-use crate::node::Shutdown;
-use crate::output::print_line;
-use crate::raft::DiskFault;
-use crate::shutdown::{end_after_grace, stop_on_signals, stop_without_parent};
-use crate::telemetry;
+use quorate::config::{LogFormat, NodeOverrides};
+use quorate::node;
+use quorate::node::Shutdown;
+use quorate::raft::DiskFault;
+use quorate::telemetry;
+use quorate::telemetry::finish_log;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::file_permissions;
+use quorate_cli_common::output::print_line;
+use quorate_cli_common::shutdown::{end_after_grace, stop_on_signals, stop_without_parent};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -52,10 +53,10 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     if args.print_config {
         // Print the configuration before validating it: whoever has to correct it needs to see it.
         print_line(overrides.clone().with_defaults().to_toml().trim_end())?;
-        overrides.resolve()?;
+        overrides.resolve().map_err(|error| Failure::usage(error.to_string()))?;
         return Ok(Exit::Done);
     }
-    let config = overrides.resolve()?;
+    let config = overrides.resolve().map_err(|error| Failure::usage(error.to_string()))?;
     let format = match config.log.format {
         LogFormat::Text => telemetry::LineFormat::Text,
         LogFormat::Json => telemetry::LineFormat::Json,
@@ -67,10 +68,10 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     started.map_err(|error| Failure::new(error.to_string()))?;
 
     let shutdown = Shutdown::default();
-    stop_on_signals(&shutdown.of_node)?;
+    stop_on_signals(&shutdown.of_node, finish_log)?;
     if args.exit_with_parent {
         // The other nodes have the same parent.
-        stop_without_parent(shutdown.of_all.clone());
+        stop_without_parent(shutdown.of_all.clone(), finish_log);
     }
     let data_dir = config.data_dir.clone();
     let served = node::serve(config, shutdown).await;
@@ -80,7 +81,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     served.map(|()| Exit::Done).map_err(|error| {
         // The message about the failure comes after the log, and may wait for ever for somebody who reads it.
         telemetry::finish_log();
-        std::thread::spawn(end_after_grace);
+        std::thread::spawn(|| end_after_grace(finish_log));
         let failure = Failure::new(error.to_string());
         let advice = error.disk_fault().and_then(|fault| match fault {
             DiskFault::Denied => file_permissions::advice(&data_dir),

@@ -4,17 +4,17 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quorate::config::{parse_origin, variable};
+use quorate::node::{TestServer, serve_tests};
+use quorate::telemetry::{LineFormat, start_logging};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::note;
+use quorate_cli_common::text_file::{self, Disk};
+use quorate_io::wall_clock;
+use quorate_validation::{Environment, FILE_BYTES, StoreData, ValidationProblem, store_data};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::wall_clock;
-use crate::config::{parse_origin, variable};
 use crate::dev::StopSignals;
-use crate::failure::{Exit, Failure};
-use crate::node::{TestServer, serve_tests};
-use crate::output::note;
-use crate::telemetry::{LineFormat, start_logging};
-use crate::text_file::{self, Disk};
-use crate::validation::{Environment, FILE_BYTES, StoreData, ValidationProblem, store_data};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,12 +5,11 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::marker::PhantomData;
 
+use quorate_core::caveat::ValueType;
+use quorate_core::model::TupleKey;
+use quorate_validation::text_format::line_reader::{Line, LineError, Lines, Records};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::caveat::ValueType;
-use crate::line_reader::{Line, LineError, Lines, Records};
-use crate::model::TupleKey;
 
 /// Consecutive records of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -163,8 +162,8 @@ impl<S: Records<Item = T>, T: Line> Iterator for Batches<S, T> {
 mod tests {
     use std::io::{self, BufReader};
 
-    use quorate::model::{Tuple, TupleKey};
-    use quorate::text_encoding::TextReader;
+    use quorate_core::model::{Tuple, TupleKey};
+    use quorate_core::text_encoding::TextReader;
 
     use super::*;
 

@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Subcommand;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, table};
+use quorate_core::model::TypeName;
+use quorate_validation::text_format::relationship_syntax::parse_type;
+use quorate_wire::authzed::v1::ReflectSchemaRequest;
+use quorate_wire::quorate::v1::floor::Least;
+use quorate_wire::quorate::v1::{Floor, GetFloorsRequest, GetFloorsResponse, SetFloorsRequest};
 use serde_json::{Map, Value, json};
-
-use crate::call_error::CallError;
-use crate::connection::Connection;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::consistency::fully_consistent;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::model::TypeName;
-use crate::output::{Output, note, table};
-use crate::relationship_syntax::parse_type;
-use crate::wire::authzed::v1::ReflectSchemaRequest;
-use crate::wire::quorate::v1::floor::Least;
-use crate::wire::quorate::v1::{Floor, GetFloorsRequest, GetFloorsResponse, SetFloorsRequest};
 
 const SET_EXAMPLES: &str = "\
 Examples:

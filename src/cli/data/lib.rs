@@ -14,13 +14,7 @@ mod zookie;
 
 pub use floor::FloorArgs;
 pub use permission::PermissionArgs;
-use quorate::text_format::{file_kind, line_reader, relationship_syntax};
-use quorate::{api, caveat, clock, model, text_encoding, text_format, validation, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    await_enforced, call_error, connection, consistency, duration, failure, idempotency_key, input_file, interrupt,
-    output, past, store_schema, text_file, write_record, zed_backup,
-};
 pub use relationship::RelationshipArgs;
 pub use subject::SubjectArgs;
 pub use watch::WatchArgs;

@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::duration::parse_duration;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, counted, note, table};
+use quorate_core::model::{ObjectRef, SourceName, escaped_object, limits, unescaped_object};
+use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
+use quorate_wire::authzed::v1::ObjectReference;
+use quorate_wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, Suspension};
 use serde_json::{Value, json};
-
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::duration::parse_duration;
-use crate::failure::{Exit, Failure};
-use crate::model::{ObjectRef, SourceName, escaped_object, limits, unescaped_object};
-use crate::output::{Output, counted, note, table};
-use crate::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
-use crate::wire::authzed::v1::ObjectReference;
-use crate::wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, Suspension};
 
 const SUSPEND_EXAMPLES: &str = "\
 Examples:

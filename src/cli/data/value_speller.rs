@@ -3,13 +3,12 @@
 
 use std::collections::HashSet;
 
-use quorate::schema::{Schema, spicedb};
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{ObjectId, SubjectRef, Tuple};
+use quorate_core::schema::{Schema, spicedb};
+use quorate_wire::authzed::v1::ReadSchemaRequest;
 use tokio::sync::OnceCell;
-
-use crate::caveat::ValueType;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::model::{ObjectId, SubjectRef, Tuple};
-use crate::wire::authzed::v1::ReadSchemaRequest;
 
 /// Escapes the value of `tuple` if it is still plain, and `schema` has an attribute there.
 pub(super) fn spell(schema: &Schema, tuple: &mut Tuple) {
@@ -79,7 +78,7 @@ impl<'a> ValueSpeller<'a> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::parse_tuple;
+    use quorate_validation::text_format::relationship_syntax::parse_tuple;
 
     use super::*;
 

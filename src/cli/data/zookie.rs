@@ -1,16 +1,15 @@
 //! `quorate zookie`: decodes zookies.
 
 use clap::Subcommand;
-use quorate::consistency::{Zookie, ZookieError};
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::connection::DEFAULT_TIMEOUT;
+use quorate_cli_common::consistency::bare_zookie;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::Output;
+use quorate_convert::{Zookie, ZookieError};
+use quorate_core::model::StoreId;
+use quorate_wire::quorate::v1::{StatusRequest, StatusResponse};
 use serde_json::{Value, json};
-
-use crate::connection::ConnectionArgs;
-use crate::connection::DEFAULT_TIMEOUT;
-use crate::consistency::bare_zookie;
-use crate::failure::{Exit, Failure};
-use crate::model::StoreId;
-use crate::output::Output;
-use crate::wire::quorate::v1::{StatusRequest, StatusResponse};
 
 /// The arguments of `quorate zookie`.
 #[derive(Debug, clap::Args)]
@@ -200,7 +199,7 @@ fn to_json(zookie: &Zookie, compared: Option<&(ZookieState, StatusResponse)>) ->
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::Revision;
+    use quorate_core::model::Revision;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::call_error::CallError;
+use quorate_cli_common::call_error::CallError;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);

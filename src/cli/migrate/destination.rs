@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::consistency::Zookie;
-use quorate::schema::spicedb;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_convert::Zookie;
+use quorate_core::model::limits;
+use quorate_core::schema::spicedb;
+use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
+use quorate_wire::authzed::v1::{
+    DeleteRelationshipsRequest, RelationshipFilter, WriteRelationshipsRequest, WriteSchemaRequest,
+};
+use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
 
 use super::backoff::Backoff;
 use super::source::Source;
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs};
-use crate::failure::Failure;
-use crate::idempotency_key::WriteKey;
-use crate::model::limits;
-use crate::wire::authzed::v1::delete_relationships_response::DeletionProgress;
-use crate::wire::authzed::v1::{
-    DeleteRelationshipsRequest, RelationshipFilter, WriteRelationshipsRequest, WriteSchemaRequest,
-};
-use crate::wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
 
 /// The time limit for a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -133,7 +133,10 @@ impl Destination {
         let first = page.and_then(|page| page.relationships.into_iter().next());
         Ok((
             types,
-            first.map(|relationship| crate::relationship_syntax::RelationshipText::from_wire(relationship).to_string()),
+            first.map(|relationship| {
+                quorate_validation::text_format::relationship_syntax::RelationshipText::from_wire(relationship)
+                    .to_string()
+            }),
         ))
     }
 

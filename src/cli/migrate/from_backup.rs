@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, print_line, progress};
+use quorate_cli_common::zed_backup::{BACKUP, BackupError, BackupReader, check_complete};
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{Relationship, RelationshipUpdate};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::destination::{Destination, types_of};
 use super::updates::changes;
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::WriteKey;
-use crate::interrupt::Interrupt;
-use crate::output::{note, print_line, progress};
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{Relationship, RelationshipUpdate};
-use crate::zed_backup::{BACKUP, BackupError, BackupReader, check_complete};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,7 +5,13 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::consistency::Zookie;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, print_line};
+use quorate_convert::Zookie;
+use quorate_core::model::Language;
 use serde_json::json;
 
 use super::backoff::Backoff;
@@ -17,12 +23,6 @@ use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, SourceArgs, SourceStoreArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::{initial_copy, order};
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::Language;
-use crate::output::{note, print_line};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,6 +7,11 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::progress;
 use tokio::sync::mpsc;
 
 use super::backoff::Backoff;
@@ -15,11 +20,6 @@ use super::single_attributes::SingleAttributes;
 use super::source::{Page, Pages, Source, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::updates::touches;
-use crate::call_error::CallError;
-use crate::failure::Failure;
-use crate::idempotency_key::WriteKey;
-use crate::interrupt::Interrupt;
-use crate::output::progress;
 
 /// The number of pages that are written at the same time.
 const IN_FLIGHT: usize = 8;

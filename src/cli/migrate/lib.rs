@@ -25,16 +25,9 @@ mod updates;
 mod verify;
 
 use clap::Subcommand;
-use quorate::text_format::relationship_syntax;
-use quorate::{api, model, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    call_error, connection, consistency, duration, failure, file_permissions, idempotency_key, interrupt, output, tls,
-    zed_backup,
-};
-
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
 
 /// The arguments of `quorate migrate`.
 #[derive(Debug, clap::Args)]

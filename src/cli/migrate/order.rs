@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate::consistency::{ZedToken, Zookie};
+use quorate_convert::{ZedToken, Zookie};
 
 /// The maximum number of decimals in a revision.
 const DECIMALS: usize = 10;
@@ -75,7 +75,7 @@ pub(super) fn lag(seen: &str, head: &str) -> Option<Duration> {
 mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
-    use quorate::model::{Revision, StoreId};
+    use quorate_core::model::{Revision, StoreId};
 
     use super::*;
 

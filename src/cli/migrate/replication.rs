@@ -9,6 +9,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use prost::Message as _;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, progress};
+use quorate_wire::authzed::v1::WatchResponse;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
@@ -21,12 +27,6 @@ use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::updates::changes;
-use crate::call_error::CallError;
-use crate::failure::Failure;
-use crate::idempotency_key::WriteKey;
-use crate::interrupt::Interrupt;
-use crate::output::{note, progress};
-use crate::wire::authzed::v1::WatchResponse;
 
 /// A watch that is silent for this long counts as caught up, even if the tokens do not show it: not all of them can be
 /// compared.

@@ -10,21 +10,21 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::call_error::{CallError, CallKind};
+use quorate_cli_common::connection::{Connection, NodeClient};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::note;
 use quorate_cli_data::floor::{self, FloorsByType};
+use quorate_core::model::Language;
+use quorate_wire::quorate::v1::floor::Least;
+use quorate_wire::quorate::v1::{
+    Floor, GetFloorsRequest, GetFloorsResponse, ListSuspensionsRequest, SetFloorsRequest, Suspension,
+};
 use tonic::{Code, Response, Status};
 
 use super::backoff::Backoff;
 use super::order::covers;
 use super::suspensions::{self, SuspensionDifferences};
-use crate::call_error::{CallError, CallKind};
-use crate::connection::{Connection, NodeClient};
-use crate::failure::Failure;
-use crate::model::Language;
-use crate::output::note;
-use crate::wire::quorate::v1::floor::Least;
-use crate::wire::quorate::v1::{
-    Floor, GetFloorsRequest, GetFloorsResponse, ListSuspensionsRequest, SetFloorsRequest, Suspension,
-};
 
 /// The shortest time between two comparisons while a source is followed, and as a multiple of the time that one takes.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -336,8 +336,7 @@ pub(super) async fn tighten_at_stop(copies: Vec<&mut RestrictionCopy>) -> Result
 
 /// A deliberate bug. See `src/runtime/mutants.rs`.
 fn leaves_suspensions_behind() -> bool {
-    cfg!(feature = "mutants")
-        && std::env::var("QUORATE_MUTANT").is_ok_and(|mutant| mutant == "move-without-suspensions")
+    quorate_core::mutant::chosen() == Some("move-without-suspensions")
 }
 
 fn listed<'r>(restrictions: &'r Restrictions, side: &str) -> Result<&'r [Suspension], Failure> {
@@ -367,12 +366,12 @@ fn stricter_floors(wanted: &Restrictions, held: &Restrictions) -> BTreeMap<Strin
 #[cfg(test)]
 mod tests {
     use quorate::node::{TestServer, serve_tests};
+    use quorate_cli_common::tls::TlsArgs;
+    use quorate_wire::authzed::v1::ObjectReference;
+    use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest};
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::tls::TlsArgs;
-    use crate::wire::authzed::v1::ObjectReference;
-    use crate::wire::quorate::v1::{ResumeRequest, SuspendRequest};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 

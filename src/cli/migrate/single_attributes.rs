@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate::schema::{Schema, spicedb};
+use quorate_cli_common::failure::Failure;
+use quorate_core::schema::{Schema, spicedb};
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{Relationship, RelationshipFilter, RelationshipUpdate};
 
 use super::backoff::Backoff;
 use super::source::Source;
-use crate::failure::Failure;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{Relationship, RelationshipFilter, RelationshipUpdate};
 
 /// The attributes that are read from the source at the same time.
 const MAX_CONCURRENT_READS: usize = 16;

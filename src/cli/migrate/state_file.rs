@@ -8,11 +8,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::file_permissions;
 use serde::{Deserialize, Serialize};
 
 use super::source::ExportPosition;
-use crate::failure::Failure;
-use crate::file_permissions;
 
 /// The version of the file format.
 const FORMAT: u32 = 1;

@@ -4,12 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::consistency::Zookie;
-
-use crate::failure::Failure;
-use crate::model::{Language, ObjectRef, limits};
-use crate::relationship_syntax::wire_object_to_text;
-use crate::wire::quorate::v1::{ResumeRequest, SuspendRequest, Suspension};
+use quorate_cli_common::failure::Failure;
+use quorate_convert::Zookie;
+use quorate_core::model::{Language, ObjectRef, limits};
+use quorate_validation::text_format::relationship_syntax::wire_object_to_text;
+use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest, Suspension};
 
 /// The most subjects that a message names.
 const NAMED: usize = 10;

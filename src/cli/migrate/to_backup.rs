@@ -4,7 +4,14 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::schema::spicedb;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{print_answer, progress};
+use quorate_cli_common::zed_backup::BackupWriter;
+use quorate_core::model::Language;
+use quorate_core::schema::spicedb;
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
 use serde_json::json;
 
@@ -13,13 +20,6 @@ use super::destination::{Destination, types_of};
 use super::initial_copy::prefetch;
 use super::restrictions::{RestrictionArgs, RestrictionCopy};
 use super::source::{Head, Pages, Source};
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::Language;
-use crate::output::{print_answer, progress};
-use crate::zed_backup::BackupWriter;
 
 /// The number of attempts if the schema changes.
 const ATTEMPTS: usize = 5;

@@ -4,10 +4,9 @@
 use std::collections::HashMap;
 
 use prost::Message;
-
-use crate::model::limits;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{Relationship, RelationshipUpdate, WriteRelationshipsRequest};
+use quorate_core::model::limits;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{Relationship, RelationshipUpdate, WriteRelationshipsRequest};
 
 /// The maximum size of a write, far below the limit for messages.
 const WRITE_BYTES: usize = 4 << 20;
@@ -49,7 +48,7 @@ fn upsert(mut update: RelationshipUpdate) -> RelationshipUpdate {
 /// The parts that identify a relationship.
 fn identity(relationship: Option<&Relationship>) -> String {
     let Some(relationship) = relationship else { return String::new() };
-    let object = |object: Option<&crate::wire::authzed::v1::ObjectReference>| {
+    let object = |object: Option<&quorate_wire::authzed::v1::ObjectReference>| {
         object.map(|it| format!("{}:{}", it.object_type, it.object_id)).unwrap_or_default()
     };
     let subject = relationship.subject.as_ref();
@@ -80,7 +79,7 @@ fn parts(updates: Vec<RelationshipUpdate>) -> Vec<WriteRelationshipsRequest> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+    use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
 
     use super::*;
 

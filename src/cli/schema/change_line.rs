@@ -2,11 +2,10 @@
 
 use std::fmt;
 
+use quorate_wire::authzed::v1::reflection_schema_diff::Diff;
+use quorate_wire::authzed::v1::{ReflectionCaveatParameter, ReflectionRelation, ReflectionRelationSubjectTypeChange};
+use quorate_wire::quorate::v1::PlannedChange;
 use serde_json::{Value, json};
-
-use crate::wire::authzed::v1::reflection_schema_diff::Diff;
-use crate::wire::authzed::v1::{ReflectionCaveatParameter, ReflectionRelation, ReflectionRelationSubjectTypeChange};
-use crate::wire::quorate::v1::PlannedChange;
 
 /// A change of a schema: `+ relation document#viewer`.
 #[derive(Debug, PartialEq, Eq)]
@@ -116,7 +115,7 @@ fn parameter(it: &ReflectionCaveatParameter) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::authzed::v1::{
+    use quorate_wire::authzed::v1::{
         ReflectionCaveatParameterTypeChange, ReflectionDefinition, ReflectionPermission, ReflectionSchemaDiff,
     };
 

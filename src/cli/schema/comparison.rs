@@ -3,16 +3,16 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorate::schema::Schema;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::Failure;
+use quorate_core::engine::CancelToken;
+use quorate_core::schema::Schema;
+use quorate_validation::{ComparedMember, Counterexample, Judgement, Presence, compare};
+use quorate_wire::quorate::v1::ListSchemaVersionsRequest;
 use serde_json::{Value, json};
 
 use super::change_line::ChangeLine;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::engine::CancelToken;
-use crate::failure::Failure;
 use crate::schema_file::LoadedSchema;
-use crate::validation::{ComparedMember, Counterexample, Judgement, Presence, compare};
-use crate::wire::quorate::v1::ListSchemaVersionsRequest;
 use crate::{large_stack, versions};
 
 /// Two schemas, compared for all data.

@@ -2,18 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::schema::diff;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, print_line};
+use quorate_convert::from_planned;
+use quorate_core::model::SchemaVersionId;
+use quorate_core::schema::diff;
 use serde_json::json;
 
 use super::change_line::ChangeLine;
 use super::comparison::{self, Comparison};
 use super::requirement::RequirementArgs;
 use super::{versions, write_plan};
-use crate::api::from_planned;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::SchemaVersionId;
-use crate::output::{Output, note, print_line};
 use crate::schema_file;
 
 const EXAMPLES: &str = "\

@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use crate::failure::Failure;
-use crate::validation::STACK_BYTES;
+use quorate_cli_common::failure::Failure;
+use quorate_validation::STACK_BYTES;
 
 /// Runs `work` on a thread of its own, and waits for it.
 pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {

@@ -18,17 +18,11 @@ mod write;
 mod write_plan;
 
 use clap::Subcommand;
-use quorate::text_format::{file_kind, line_reader, relationship_syntax};
-use quorate::{api, clock, engine, model, service, text_format, validation, wire};
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::{
-    await_enforced, connection, consistency, failure, idempotency_key, input_file, output, past, store_schema,
-    text_file, write_record,
-};
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::past::BackupOpener;
 pub use validate::ValidateArgs;
-
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
 
 /// The arguments of `quorate schema`.
 #[derive(Debug, clap::Args)]
@@ -39,6 +33,15 @@ pub struct SchemaArgs {
     command: SchemaCommand,
 }
 
+impl SchemaArgs {
+    /// The same command, whose `--backup` is served by `open`.
+    #[must_use]
+    pub fn with_backups(mut self, open: BackupOpener) -> Self {
+        self.connection.backup_opener = Some(open);
+        self
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum SchemaCommand {
     /// Replace the schema
@@ -47,7 +50,7 @@ enum SchemaCommand {
     Diff(diff::DiffArgs),
     /// Print the schema
     #[command(after_help = write::READ_EXAMPLES)]
-    Read(crate::past::PastArgs),
+    Read(quorate_cli_common::past::PastArgs),
     /// List the versions that can still be read
     Versions(versions::VersionsArgs),
     /// Print a version

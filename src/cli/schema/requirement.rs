@@ -1,9 +1,10 @@
 //! `--no-gains` and `--same`: a command fails unless that is proved. An answer that is unknown fails it too.
 
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::note;
+use quorate_validation::{ComparedMember, Judgement};
+
 use crate::comparison::Comparison;
-use crate::failure::Failure;
-use crate::output::note;
-use crate::validation::{ComparedMember, Judgement};
 
 /// The maximum number of permissions that a failure names.
 const SHOWN_NAMES: usize = 5;
@@ -96,9 +97,10 @@ impl RequirementArgs {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{RelationName, TypeName};
+    use quorate_validation::Presence;
+
     use super::*;
-    use crate::model::{RelationName, TypeName};
-    use crate::validation::Presence;
 
     #[test]
     fn what_is_unknown_is_not_proved() {

@@ -1,18 +1,18 @@
 //! `quorate schema rollout`: introduces a version by using it for a growing share of all checks.
 
 use clap::{Subcommand, ValueEnum};
-use serde_json::{Value, json};
-
-use super::version_state::print_version_state;
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::model::{RolloutShare, SchemaVersionId};
-use crate::output::print_line;
-use crate::wire::quorate::v1::{
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::print_line;
+use quorate_core::model::{RolloutShare, SchemaVersionId};
+use quorate_wire::quorate::v1::{
     FinishRolloutRequest, GetRolloutRequest, Rollout, RolloutBy, StartRolloutRequest, StepRolloutRequest,
     StopRolloutRequest,
 };
+use serde_json::{Value, json};
+
+use super::version_state::print_version_state;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RolloutArgs {

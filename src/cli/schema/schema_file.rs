@@ -2,17 +2,16 @@
 
 use std::path::Path;
 
-use quorate::schema::spicedb::Imported;
-use quorate::schema::{Schema, spicedb};
-
-use crate::clock::wall_clock;
-use crate::failure::Failure;
-use crate::file_kind::FileKind;
-use crate::input_file;
-use crate::model::{Language, limits};
-use crate::text_file::Disk;
-use crate::validation::{Environment, OpenfgaFileKind, model_text, openfga_kind, validate, with_imports};
-use crate::{store_schema, text_file};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::input_file;
+use quorate_cli_common::text_file::Disk;
+use quorate_cli_common::{store_schema, text_file};
+use quorate_core::model::{Language, limits};
+use quorate_core::schema::spicedb::Imported;
+use quorate_core::schema::{Schema, spicedb};
+use quorate_io::wall_clock;
+use quorate_validation::text_format::file_kind::FileKind;
+use quorate_validation::{Environment, OpenfgaFileKind, model_text, openfga_kind, validate, with_imports};
 
 /// A schema as one text, with the origin of its parts.
 #[derive(Debug)]

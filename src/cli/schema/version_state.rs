@@ -1,10 +1,9 @@
 //! Prints the state of a schema version after a command has changed it.
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
 use serde_json::json;
-
-use crate::await_enforced::AwaitArgs;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
 
 /// The state of the active version in JSON, which keeps its earlier word.
 pub(super) const IN_FORCE: &str = "in force";

@@ -1,23 +1,23 @@
 //! `quorate schema versions` and `quorate schema show`.
 
-use quorate::schema::Schema;
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, print_answer, table};
+use quorate_cli_common::store_schema;
+use quorate_cli_common::write_record::{to_cells, to_json};
+use quorate_core::model::SchemaVersionId;
+use quorate_core::schema::Schema;
+use quorate_wire::quorate::v1::{
+    DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
+    RetireSchemaRequest, SchemaVersion,
+};
 use serde_json::json;
 
 use super::change_line::ChangeLine;
 use super::comparison::Comparison;
 use super::rollout::to_text;
 use super::version_state::{IN_FORCE, print_version_state};
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::model::SchemaVersionId;
-use crate::output::{Output, print_answer, table};
-use crate::store_schema;
-use crate::wire::quorate::v1::{
-    DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
-    RetireSchemaRequest, SchemaVersion,
-};
-use crate::write_record::{to_cells, to_json};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,6 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::IdempotencyKeyArgs;
+use quorate_cli_common::output::{note, print_answer};
+use quorate_cli_common::past::PastArgs;
+use quorate_cli_common::write_record::ReasonArgs;
+use quorate_wire::authzed::v1::{ReadSchemaRequest, WriteSchemaRequest};
+use quorate_wire::quorate::v1::{KeepSchemaRequest, ReplaceSchemaRequest};
 use serde_json::{Value, json};
 use tonic::{Code, Response};
 
@@ -9,16 +18,7 @@ use super::comparison::Comparison;
 use super::requirement::RequirementArgs;
 use super::version_state::print_version_state;
 use super::{diff, large_stack, write_plan};
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::IdempotencyKeyArgs;
-use crate::output::{note, print_answer};
-use crate::past::PastArgs;
 use crate::schema_file::{self, LoadedSchema};
-use crate::wire::authzed::v1::{ReadSchemaRequest, WriteSchemaRequest};
-use crate::wire::quorate::v1::{KeepSchemaRequest, ReplaceSchemaRequest};
-use crate::write_record::ReasonArgs;
 
 /// The header of the answer with the id of the written model.
 const MODEL: &str = "openfga-authorization-model-id";

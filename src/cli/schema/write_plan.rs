@@ -1,15 +1,15 @@
 //! Asks a node what writing a schema would change, and prints the answer.
 
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::Output;
+use quorate_validation::text_format::plain_values;
+use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse, SchemaObstacle};
 use serde_json::json;
 
 use super::change_line::ChangeLine;
 use super::comparison::{self, Outcome};
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::Failure;
-use crate::output::Output;
 use crate::schema_file::LoadedSchema;
-use crate::text_format::plain_values;
-use crate::wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse, SchemaObstacle};
 
 /// The effects of writing a schema.
 pub(super) struct WritePlan(PlanSchemaResponse);

@@ -54,7 +54,7 @@ impl FollowedTables {
 
 /// A deliberate bug: the stream finds tables by their names. See `src/runtime/mutants.rs`.
 fn is_known_by_name() -> bool {
-    cfg!(feature = "mutants") && std::env::var("QUORATE_MUTANT").is_ok_and(|mutant| mutant == "tables-by-name")
+    quorate_core::mutant::chosen() == Some("tables-by-name")
 }
 
 /// The changes up to a position.

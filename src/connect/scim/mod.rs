@@ -39,5 +39,5 @@ pub use tables::ScimTables;
 
 /// Whether the deliberate bug of this name is on. See `src/runtime/mutants.rs`.
 fn is_mutant(name: &str) -> bool {
-    cfg!(feature = "mutants") && std::env::var("QUORATE_MUTANT").is_ok_and(|mutant| mutant == name)
+    quorate_core::mutant::chosen() == Some(name)
 }

@@ -73,14 +73,14 @@ impl SafetyRule {
     ];
 
     /// Whether the rule holds.
-    #[cfg(not(any(feature = "mutants", test)))]
+    #[cfg(not(any(feature = "testing", test)))]
     #[must_use]
     pub const fn holds(self) -> bool {
         true
     }
 
     /// Whether the rule holds on this thread.
-    #[cfg(any(feature = "mutants", test))]
+    #[cfg(any(feature = "testing", test))]
     #[must_use]
     pub fn holds(self) -> bool {
         DROPPED.get() != Some(self)
@@ -96,12 +96,12 @@ impl SafetyRule {
     }
 }
 
-#[cfg(any(feature = "mutants", test))]
+#[cfg(any(feature = "testing", test))]
 thread_local! {
     /// The rule that this thread drops: at first, the one named by `QUORATE_MUTANT`.
     static DROPPED: std::cell::Cell<Option<SafetyRule>> = {
-        let mutant = std::env::var("QUORATE_MUTANT").ok();
-        let dropped = SafetyRule::ALL.into_iter().find(|(_, name)| mutant.as_deref() == Some(*name));
+        let mutant = crate::mutant::chosen();
+        let dropped = SafetyRule::ALL.into_iter().find(|(_, name)| mutant == Some(*name));
         std::cell::Cell::new(dropped.map(|(rule, _)| rule))
     };
 }

@@ -30,8 +30,9 @@ pub use gateway::{
 pub use history::{HistoryOverrides, HistorySection};
 pub use limits::{LimitsOverrides, LimitsSection};
 pub use memory::{CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection};
-pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, variable, without_empty_variables};
+pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, without_empty_variables};
 pub use peer::{PeerOverrides, PeerSection};
+pub use quorate_io::variable;
 pub use raft::{RaftOverrides, RaftSection};
 pub use reads::{ReadsOverrides, ReadsSection};
 pub use telemetry::{

@@ -2,7 +2,7 @@
 //! the rules between its values, and its printed form. Also the section `[node]`, and the reading of environment
 //! variables.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use clap::error::ContextKind;
@@ -348,14 +348,6 @@ fn place(text: &str) -> Result<Option<PlaceName>, String> {
         return Ok(None);
     }
     PlaceName::new(text).map(Some).map_err(|error| error.to_string())
-}
-
-// Environment variables that are set but empty count as not set. Container and CI files often contain such variables.
-
-/// The value of an environment variable; `None` if it is empty or not set.
-#[must_use]
-pub fn variable(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// Changes a command line so that empty variables count as not set.

@@ -172,7 +172,7 @@ impl ReadContext {
     }
 
     /// The schema that was used last, for a deliberate bug: another one may be in force.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub(crate) fn last_schema(&self) -> Option<Arc<ReadySchema>> {
         self.schemas.last_used()
     }

@@ -116,7 +116,7 @@ pub(super) fn already_exists(key: &TupleKey) -> Error {
 }
 
 /// Verifies preconditions against the state of `view`, whatever the log changes later: a deliberate bug.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub(super) fn verify_preconditions(
     view: &dyn quorate_storage::store::ReadView,
     preconditions: &[Precondition],

@@ -167,7 +167,7 @@ impl TupleService {
                     const MESSAGE: &str = "there is no schema yet; write one first";
                     return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
                 };
-                #[cfg(feature = "mutants")]
+                #[cfg(feature = "testing")]
                 if Mutant::ValidatedAtPropose.is_on()
                     && let Err(refused) =
                         validation::verify_preconditions(read_context.view.as_ref(), &request.preconditions)

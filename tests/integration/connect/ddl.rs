@@ -270,7 +270,6 @@ async fn a_table_is_followed_under_any_name() {
 }
 
 /// A connector with the deliberate bug must not pass the test above.
-#[cfg(feature = "mutants")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connector_that_knows_tables_by_their_names_is_caught() {
     let Some(office) = Office::new().await else { return };

@@ -308,7 +308,6 @@ async fn a_leaver_is_suspended_under_each_name_until_an_active_user_has_it() {
 }
 
 /// Connectors with the deliberate bugs do what the test above forbids.
-#[cfg(feature = "mutants")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connector_that_takes_people_by_their_names_is_caught() {
     let cluster = Cluster::form(1).await;

@@ -4,24 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::sync::{Mutex, MutexGuard};
 
 use super::SCHEMA;
 use super::client::Client;
 use super::node::{Node, Settings};
 use super::ports::PortBlock;
+use super::turn::{Turn, turn_for};
 use super::wait::{eventually, say};
 use super::wire::cluster::StatusResponse;
 use super::wire::cluster::join_progress::Stage;
 use super::wire::cluster::status_response::State;
-
-/// Only one test has node processes at a time.
-static TURN: Mutex<()> = Mutex::const_new(());
-
-/// Takes the turn, for a test that starts processes itself. A cluster takes the turn on its own.
-pub(crate) async fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().await
-}
 
 /// The longest that an election, or catching up after one, may take on a busy machine.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(30);
@@ -38,7 +30,7 @@ pub(crate) struct Cluster {
     /// How many spare addresses were given out.
     spares: usize,
     home: TempDir,
-    _turn: Option<MutexGuard<'static, ()>>,
+    _turn: Option<Turn>,
 }
 
 impl Cluster {
@@ -49,14 +41,14 @@ impl Cluster {
 
     /// As [`Cluster::form`], with these settings.
     pub(crate) async fn form_with(size: usize, settings: Settings) -> Self {
-        let mut cluster = Self::prepare(size, settings, None, Some(turn().await));
+        let mut cluster = Self::prepare(size, settings, None, Some(turn_for(size).await));
         cluster.grow_together().await;
         cluster
     }
 
     /// As [`Cluster::form_with`]; `adapt` may change each node before it starts.
     pub(crate) async fn form_each(size: usize, settings: Settings, adapt: impl Fn(usize, &mut Node)) -> Self {
-        let mut cluster = Self::prepare(size, settings, None, Some(turn().await));
+        let mut cluster = Self::prepare(size, settings, None, Some(turn_for(size).await));
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
             adapt(index, node);
         }
@@ -73,20 +65,20 @@ impl Cluster {
 
     /// A cluster whose data lies in `folder`.
     pub(crate) async fn form_in(folder: &Path, size: usize) -> Self {
-        let mut cluster = Self::prepare(size, Settings::default(), Some(folder), Some(turn().await));
+        let mut cluster = Self::prepare(size, Settings::default(), Some(folder), Some(turn_for(size).await));
         cluster.grow_together().await;
         cluster
     }
 
     /// One node that runs and belongs to no cluster.
     pub(crate) async fn waiting_node() -> Self {
-        let mut cluster = Self::prepare(1, Settings::default(), None, Some(turn().await));
+        let mut cluster = Self::prepare(1, Settings::default(), None, Some(turn_for(1).await));
         assert_eq!(cluster.nodes[0].start().await, "waiting");
         cluster
     }
 
     /// Prepares nodes, and starts none. `folder` replaces a temporary folder.
-    fn prepare(size: usize, settings: Settings, folder: Option<&Path>, turn: Option<MutexGuard<'static, ()>>) -> Self {
+    fn prepare(size: usize, settings: Settings, folder: Option<&Path>, turn: Option<Turn>) -> Self {
         // Below the build folder rather than in a temporary folder, which may live in memory, where a flush costs nothing.
         let home =
             TempDir::with_prefix_in("cluster-", env!("CARGO_TARGET_TMPDIR")).expect("the build folder is writable");

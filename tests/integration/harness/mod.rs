@@ -14,11 +14,12 @@ mod node;
 mod ports;
 mod postgres;
 mod provider;
+mod turn;
 mod wait;
 
 pub(crate) use certificates::Authority;
 pub(crate) use client::{Client, KEY, Outcome, check_item, is_allowed, outcome_of, reason_of};
-pub(crate) use cluster::{Cluster, SETTLE_LIMIT, turn};
+pub(crate) use cluster::{Cluster, SETTLE_LIMIT};
 pub(crate) use command::{Ran, run, run_at, run_command, run_unread};
 pub(crate) use debezium::{Debezium, MariaDb};
 pub(crate) use faults::Fault;
@@ -28,10 +29,11 @@ pub(crate) use load::{Load, longest_gap};
 pub(crate) use messages::{
     at_least, context, create, delete, exactly, filter, fully, minimize, relationship, relationship_text, touch,
 };
-pub(crate) use node::{Node, Settings, binary};
+pub(crate) use node::{Node, Settings, binary, program};
 pub(crate) use ports::PortBlock;
 pub(crate) use postgres::Postgres;
 pub(crate) use provider::Provider;
+pub(crate) use turn::turn;
 pub(crate) use wait::{eventually, say, within};
 
 /// The generated messages and clients, by the names of their protocols.

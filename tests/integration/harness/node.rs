@@ -20,9 +20,14 @@ const TICK: Duration = Duration::from_millis(10);
 /// The environment variable with flags for every node, to run all tests with another setting.
 const MORE_FLAGS: &str = "TEST_SERVE_FLAGS";
 
+/// The path of the binary under test: that in `TEST_PROGRAM`, such as a release build, or else the one built with the tests.
+pub(crate) fn program() -> String {
+    std::env::var("TEST_PROGRAM").unwrap_or_else(|_| env!("CARGO_BIN_EXE_quorate").to_owned())
+}
+
 /// The binary under test.
 pub(crate) fn binary() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(program());
     // The caller's environment must not influence a test.
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
         command.env_remove(name);

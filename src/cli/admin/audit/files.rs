@@ -5,11 +5,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_audit::{ChainReport, ChainVerifier, FindingKind, LinePlace};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::input_file::open_bytes;
+use quorate_cli_common::output::note;
 
 use super::log_file;
-use crate::failure::Failure;
-use crate::input_file::open_bytes;
-use crate::output::note;
 
 /// How often files are read at most, if they are rotated each time.
 const MAX_READINGS: usize = 3;

@@ -2,8 +2,7 @@
 //! of them; and a call that names no store is about the default one, unless it is about the cluster.
 
 use quorate_audit::{AdminRequest, RequestSummary, StoredCall};
-
-use crate::model::{StoreName, StoreRecord, StoreUlid};
+use quorate_core::model::{StoreName, StoreRecord, StoreUlid};
 
 /// The services whose calls are about no single store.
 const CLUSTER_SERVICES: [&str; 4] = ["ClusterService", "StoreService", "BackupService", "KeyService"];

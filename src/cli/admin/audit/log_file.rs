@@ -4,9 +4,8 @@
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use flate2::bufread::MultiGzDecoder;
+use quorate_core::text_encoding::TextReader;
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
-
-use crate::text_encoding::TextReader;
 
 /// Longer lines are not those of an audit log, and are cut.
 const LINE_BYTES: u64 = 1 << 20;

@@ -14,8 +14,7 @@ mod trails;
 mod verify;
 
 use clap::Subcommand;
-
-use crate::failure::{Exit, Failure};
+use quorate_cli_common::failure::{Exit, Failure};
 
 /// The arguments of `quorate audit`.
 #[derive(Debug, clap::Args)]

@@ -7,8 +7,7 @@ use quorate_audit::{
     AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup, RequestSummary,
     StoredCall, TRAIL_KIND, TrailLine,
 };
-
-use crate::duration::parse_duration;
+use quorate_cli_common::duration::parse_duration;
 
 /// The conditions of a search. All must hold.
 #[derive(Debug, Default, clap::Args)]

@@ -14,16 +14,16 @@ use quorate_audit::{
     ChainReport, CheckAnswer, GatewayRequest, LineHead, LinePlace, RequestSummary, StoredCall, StoredLine, TRAIL_KIND,
     TrailEvent, TrailLine,
 };
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, counted, note, table};
+use quorate_core::model::TupleKey;
+use quorate_validation::text_format::relationship_syntax::parse_tuple;
 use serde_json::Value;
 
 use super::files::{self, FileReport};
 use super::line_store::LineStore;
 use super::query::{Query, trail_line};
 use super::trails::is_founding;
-use crate::failure::{Exit, Failure};
-use crate::model::TupleKey;
-use crate::output::{Output, counted, note, table};
-use crate::relationship_syntax::parse_tuple;
 
 const EXAMPLES: &str = "\
 Examples:

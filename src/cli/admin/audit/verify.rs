@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_audit::{ChainReport, ChainSummary, FindingKind, LinePlace, TRAIL_KIND, TrailLine};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, counted};
+use quorate_wire::quorate::v1::{ReadTrailRequest, ReadTrailResponse};
 use serde_json::{Value, json};
 
 use super::files::{self, FileReport};
 use super::finding::{Finding, Severity};
 use super::trails::{ClusterEnd, Trail};
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, counted};
-use crate::wire::quorate::v1::{ReadTrailRequest, ReadTrailResponse};
 
 const EXAMPLES: &str = "\
 Examples:

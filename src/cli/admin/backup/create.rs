@@ -5,21 +5,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::DecimalBytes;
+use quorate::raft::BackupInfo;
 use quorate::store::FileEntry;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, print_line, progress};
+use quorate_core::model::Revision;
+use quorate_wire::quorate::v1::backup_part::Part;
+use quorate_wire::quorate::v1::{BackupManifest, BackupPart, CreateBackupRequest};
 use serde_json::json;
 use tonic::Streaming;
 
 use crate::backup_folder::manifest::{self, Manifest};
 use crate::backup_folder::repository::Repository;
-use crate::call_error::CallError;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::Revision;
-use crate::output::{note, print_line, progress};
-use crate::raft::BackupInfo;
-use crate::wire::quorate::v1::backup_part::Part;
-use crate::wire::quorate::v1::{BackupManifest, BackupPart, CreateBackupRequest};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -189,7 +189,7 @@ async fn next(stream: &mut Streaming<BackupPart>) -> Result<Option<Part>, Failur
 
 fn manifest(said: BackupManifest) -> Result<Manifest, Failure> {
     let odd = |what: &str| Failure::new(format!("the node's list of files has {what}"));
-    let file = |file: crate::wire::quorate::v1::BackupFile| {
+    let file = |file: quorate_wire::quorate::v1::BackupFile| {
         let blake3 = file.blake3.try_into().map_err(|_| odd("a hash of the wrong length"))?;
         let entry = FileEntry { name: file.name, bytes: file.bytes, blake3 };
         if entry.has_plain_name() { Ok(entry) } else { Err(odd("an invalid file name")) }

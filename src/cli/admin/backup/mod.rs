@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, print_answer, table};
 use serde_json::json;
 
 use crate::backup_folder::{Access, Repository};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, print_answer, table};
 
 mod create;
 mod verify;
@@ -157,12 +157,12 @@ pub(super) fn remove(args: &RemoveArgs) -> Result<Exit, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::Revision;
     use quorate::raft::BackupInfo;
     use quorate::store::FileEntry;
-    use quorate_cli_common::backup_folder::manifest::Manifest;
+    use quorate_core::model::Revision;
 
     use super::*;
+    use crate::backup_folder::manifest::Manifest;
 
     #[test]
     fn what_other_backups_need_stays() {

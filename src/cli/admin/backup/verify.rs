@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use quorate::raft::inspect_backup;
 use quorate::store::Inspection;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, counted, note, progress};
 use serde_json::json;
 
 use crate::backup_folder::TemporaryFolder;
 use crate::backup_folder::manifest::Manifest;
 use crate::backup_folder::repository::{Access, Repository};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, counted, note, progress};
-use crate::raft::inspect_backup;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, NO_TIME_LIMIT, arriving, parse_endpoint};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_answer, progress};
+use quorate_cli_common::tls::{HTTP, HTTPS};
+use quorate_wire::quorate::v1::join_progress::Stage;
+use quorate_wire::quorate::v1::{JoinProgress, JoinRequest};
 use serde_json::json;
 use tonic::Code;
 
 use super::status::ask;
-use crate::call_error::CallError;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT, NO_TIME_LIMIT, arriving, parse_endpoint};
-use crate::failure::{Exit, Failure};
-use crate::output::{note, print_answer, progress};
-use crate::tls::{HTTP, HTTPS};
-use crate::wire::quorate::v1::join_progress::Stage;
-use crate::wire::quorate::v1::{JoinProgress, JoinRequest};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,10 +1,10 @@
 //! The state of the cluster with its problems as JSON, for programs.
 
+use quorate_wire::quorate::v1::{LocalReads, Problem, StatusResponse};
 use serde_json::{Value, json};
 
 use super::overview::{ClusterOverview, state_name};
 use super::problems::problems;
-use crate::wire::quorate::v1::{LocalReads, Problem, StatusResponse};
 
 /// The state as JSON.
 pub(super) fn to_json(view: &ClusterOverview) -> Value {

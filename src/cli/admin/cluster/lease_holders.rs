@@ -1,12 +1,12 @@
 //! The holders of read leases, from the answers of the nodes: who has a lease, and whom writes wait for.
 
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::{Output, table};
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{LeaseHolder, LocalReads, Member, StatusResponse};
 use serde_json::{Value, json};
 
 use super::overview::ClusterOverview;
-use crate::failure::Failure;
-use crate::output::{Output, table};
-use crate::wire::quorate::v1::status_response::State;
-use crate::wire::quorate::v1::{LeaseHolder, LocalReads, Member, StatusResponse};
 
 /// The members of some regions, and those that writes still wait for.
 pub(super) struct LeaseHolders<'a> {

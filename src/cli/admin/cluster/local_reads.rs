@@ -1,19 +1,19 @@
 //! `quorate cluster local-reads`: shows or sets the regions whose nodes hold read leases, and says what that costs.
 
+use quorate::raft::FeatureLevel;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, print_answer};
+use quorate_core::model::PlaceName;
+use quorate_wire::quorate::v1::SetLocalReadsRequest;
+use quorate_wire::quorate::v1::status_response::State;
 use serde_json::json;
 use tonic::Code;
 
 use super::lease_holders::{Holder, LeaseHolders, nodes_text};
 use super::overview::ClusterOverview;
 use super::status::survey;
-use crate::call_error::CallError;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::model::PlaceName;
-use crate::output::{Output, note, print_answer};
-use crate::raft::FeatureLevel;
-use crate::wire::quorate::v1::SetLocalReadsRequest;
-use crate::wire::quorate::v1::status_response::State;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_answer};
+use quorate_wire::quorate::v1::{DemoteRequest, PromoteRequest, RemoveRequest};
 use serde_json::json;
-
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::output::{note, print_answer};
-use crate::wire::quorate::v1::{DemoteRequest, PromoteRequest, RemoveRequest};
 
 pub(super) const PROMOTE_EXAMPLES: &str = "\
 Examples:

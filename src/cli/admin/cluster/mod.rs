@@ -17,14 +17,13 @@ use std::time::Duration;
 use clap::Subcommand;
 use member::parse_node_id;
 pub use overview::state_name;
-use serde_json::json;
-
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::output::print_answer;
-use crate::wire::quorate::v1::{
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::print_answer;
+use quorate_wire::quorate::v1::{
     InitRequest, SetHomeRegionRequest, SnapshotRequest, TransferLeaderRequest, UpgradeRequest,
 };
+use serde_json::json;
 
 /// The arguments of `quorate cluster`.
 #[derive(Debug, clap::Args)]

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate::api::{divergence, warnings_of};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::{Output, table};
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
+
 use super::lease_holders::LeaseHolders;
-use crate::api::{divergence, warnings_of};
-use crate::failure::Failure;
-use crate::output::{Output, table};
-use crate::wire::quorate::v1::status_response::State;
-use crate::wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
 
 /// Enough of a hash for a person to compare two.
 const HASH_SHOWN: usize = 12;

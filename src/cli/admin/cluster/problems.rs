@@ -3,9 +3,10 @@
 //! The asked node computes the list. The command adds what the answers that it got itself show, by the same rules: a node
 //! of an earlier version has no list, and no node knows whether clients reach the others.
 
+use quorate::api::{Observer, ProblemKind, find_problems};
+use quorate_wire::quorate::v1::Problem;
+
 use super::overview::ClusterOverview;
-use crate::api::{Observer, ProblemKind, find_problems};
-use crate::wire::quorate::v1::Problem;
 
 /// All problems, those of the whole cluster first.
 pub(super) fn problems(view: &ClusterOverview) -> Vec<Problem> {
@@ -25,8 +26,8 @@ pub(super) fn problems(view: &ClusterOverview) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::quorate::v1::status_response::State;
-    use quorate::wire::quorate::v1::{Member, StatusResponse};
+    use quorate_wire::quorate::v1::status_response::State;
+    use quorate_wire::quorate::v1::{Member, StatusResponse};
 
     use super::*;
 

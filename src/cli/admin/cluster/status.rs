@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
+use quorate::api::{ProblemKind, mixed_clusters};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{Member, OverviewRequest, Problem, StatusRequest, StatusResponse};
 
 use super::json::to_json;
 use super::overview::{ClusterOverview, problem_text};
 use super::problems::problems;
-use crate::api::{ProblemKind, mixed_clusters};
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note};
-use crate::wire::quorate::v1::status_response::State;
-use crate::wire::quorate::v1::{Member, OverviewRequest, Problem, StatusRequest, StatusResponse};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{counted, print_answer};
+use quorate_wire::quorate::v1::{ConfirmTimeRequest, RepairTimeRequest, RevivedRelationship};
 use serde_json::{Value, json};
 use tonic::Code;
-
-use crate::call_error::CallError;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::output::{counted, print_answer};
-use crate::wire::quorate::v1::{ConfirmTimeRequest, RepairTimeRequest, RevivedRelationship};
 
 pub(super) const CONFIRM_EXAMPLES: &str = "\
 Examples:

@@ -1,11 +1,10 @@
 //! `quorate cluster unfence`: shows why a node is fenced and what is at risk without the fence, and lifts it on request.
 
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::print_answer;
+use quorate_wire::quorate::v1::{UnfenceRequest, UnfenceResponse};
 use serde_json::json;
-
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::output::print_answer;
-use crate::wire::quorate::v1::{UnfenceRequest, UnfenceResponse};
 
 const EXAMPLES: &str = "\
 Examples:

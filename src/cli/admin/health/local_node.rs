@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use quorate::config::{NodeConfig, NodeOverrides, variable};
+use quorate::security::TlsFiles;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_core::text_encoding;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
@@ -17,11 +21,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
-
-use crate::config::{NodeConfig, NodeOverrides, variable};
-use crate::failure::{Exit, Failure};
-use crate::security::TlsFiles;
-use crate::text_encoding;
 
 /// The variable with the node's configuration file, as for `quorate serve`.
 const CONFIG: &str = "QUORATE_CONFIG";

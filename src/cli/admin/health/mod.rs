@@ -5,14 +5,13 @@ mod local_node;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::Output;
+use quorate_wire::quorate::v1::StatusRequest;
 use serde_json::json;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
-
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::output::Output;
-use crate::wire::quorate::v1::StatusRequest;
 
 const EXAMPLES: &str = "\
 Examples:

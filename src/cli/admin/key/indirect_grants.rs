@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::schema::{Question, Schema, stored_for};
-
-use crate::model::{RelationName, TypeName};
+use quorate_core::model::{RelationName, TypeName};
+use quorate_core::schema::{Question, Schema, stored_for};
 
 /// Permissions of one type that depend on relationships of others.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +63,7 @@ impl Dependencies {
 
 #[cfg(test)]
 mod tests {
-    use quorate::schema::spicedb;
+    use quorate_core::schema::spicedb;
 
     use super::*;
 

@@ -9,18 +9,18 @@ use std::path::PathBuf;
 use comfy_table::Table;
 use futures::future::join_all;
 use jiff::Timestamp;
-use quorate::schema;
+use quorate::security::{IssuerEntry, KeyEntry, Scope, ScopeLimits};
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, parse_endpoint};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, table};
+use quorate_core::model::{Language, StoreRef};
+use quorate_core::schema;
+use quorate_wire::authzed::v1::ReadSchemaRequest;
+use quorate_wire::quorate::v1::{GetStoreRequest, ListKeyUseRequest, ListKeyUseResponse};
 use serde_json::{Value, json};
 
 use super::indirect_grants::{Dependencies, IndirectGrant};
 use super::{only, texts, to_json};
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT, parse_endpoint};
-use crate::failure::{Exit, Failure};
-use crate::model::{Language, StoreRef};
-use crate::output::{Output, note, table};
-use crate::security::{IssuerEntry, KeyEntry, Scope, ScopeLimits};
-use crate::wire::authzed::v1::ReadSchemaRequest;
-use crate::wire::quorate::v1::{GetStoreRequest, ListKeyUseRequest, ListKeyUseResponse};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -256,8 +256,8 @@ fn limits(entry: &KeyEntry) -> String {
 mod tests {
     use std::num::NonZeroU32;
 
-    use quorate::model::{SourceName, TypeName};
-    use quorate::wire::quorate::v1::KeyUse;
+    use quorate_core::model::{SourceName, TypeName};
+    use quorate_wire::quorate::v1::KeyUse;
 
     use super::*;
 

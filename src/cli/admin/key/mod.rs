@@ -11,13 +11,12 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use list::ListArgs;
 use only::OnlyArgs;
+use quorate::security::{IssuerEntry, KeyEntry, Scope};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_line};
+use quorate_core::model::{SourceName, StoreRef, TypeName};
+use quorate_validation::text_format::relationship_syntax::parse_type;
 use serde_json::{Value, json};
-
-use crate::failure::{Exit, Failure};
-use crate::model::{SourceName, StoreRef, TypeName};
-use crate::output::{note, print_line};
-use crate::relationship_syntax::parse_type;
-use crate::security::{IssuerEntry, KeyEntry, Scope};
 
 /// The arguments of `quorate key`.
 #[derive(Debug, clap::Args)]

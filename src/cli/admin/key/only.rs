@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum as _;
-
-use crate::api::{ServedCall, served_calls};
-use crate::failure::Failure;
-use crate::model::{KeyBinding, StoreRef, TypeName};
-use crate::relationship_syntax::parse_type;
-use crate::security::{KeyEntry, Scope, ScopeLimits};
+use quorate::api::{ServedCall, served_calls};
+use quorate::security::{KeyEntry, Scope, ScopeLimits};
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::{KeyBinding, StoreRef, TypeName};
+use quorate_validation::text_format::relationship_syntax::parse_type;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct OnlyArgs {

@@ -155,7 +155,7 @@ fn the_message_is_the_servers_with_its_reason() {
 
 #[test]
 fn the_effect_is_read_from_the_details_and_only_without_them_from_the_words() {
-    use quorate::model::{Error, ErrorCode};
+    use quorate_core::model::{Error, ErrorCode};
     const NOTHING: &str = "nothing was written: why (UNAVAILABLE)";
     const UNKNOWN: &str = "the outcome of the write is unknown: why";
     const BY_ATTEMPT: &str = "nothing was written by this attempt: why";

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderValue};
 use quorate_audit::ACTOR;
 use quorate_client::internal::{STORE_HEADER, Timeout, authorization, to_metadata};
+use quorate_core::model::{SchemaVersionId, StoreRef};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Endpoint;
 
@@ -13,8 +14,8 @@ use super::calls::{AnswerMetadata, Connection};
 use super::past_question::PastQuestion;
 use crate::duration::parse_timeout;
 use crate::failure::Failure;
-use crate::model::{SchemaVersionId, StoreRef};
 use crate::output::note;
+use crate::past::BackupOpener;
 use crate::tls::{HTTP, HTTPS, TlsArgs};
 
 /// When nothing has arrived on a stream for so long, its connection is tested with a ping.
@@ -66,6 +67,9 @@ pub struct ConnectionArgs {
     /// What all calls say about the past.
     #[arg(skip)]
     past: Option<Arc<PastQuestion>>,
+    /// What `--backup` is served by.
+    #[arg(skip)]
+    pub backup_opener: Option<BackupOpener>,
     /// Further metadata of all calls.
     #[arg(skip)]
     metadata: Vec<(&'static str, MetadataValue<Ascii>)>,

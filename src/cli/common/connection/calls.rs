@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_client::internal::{Attempt, Failover, IDEMPOTENCY_KEY_HEADER, STORE_HEADER, Timeout, authorization};
+use quorate_wire::quorate::v1::WaitEnforcedRequest;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
@@ -16,7 +17,6 @@ use crate::call_error::{CallError, CallKind};
 use crate::failure::Failure;
 use crate::idempotency_key::WriteKey;
 use crate::tls::TlsArgs;
-use crate::wire::quorate::v1::WaitEnforcedRequest;
 
 /// The metadata of an answer, shared with the code that reads it later.
 pub(super) type AnswerMetadata = Arc<Mutex<Option<MetadataMap>>>;

@@ -1,26 +1,25 @@
 //! The clients of the services of one node, each with the size of the messages that it accepts.
 
 use quorate_client::internal::NodeChannel;
+use quorate_core::model::limits;
+use quorate_wire::authzed::v1::experimental_service_client::ExperimentalServiceClient;
+use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
+use quorate_wire::authzed::v1::watch_service_client::WatchServiceClient;
+use quorate_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
+use quorate_wire::quorate::v1::backup_service_client::BackupServiceClient;
+use quorate_wire::quorate::v1::cluster_service_client::ClusterServiceClient;
+use quorate_wire::quorate::v1::connector_service_client::ConnectorServiceClient;
+use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
+use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
+use quorate_wire::quorate::v1::history_service_client::HistoryServiceClient;
+use quorate_wire::quorate::v1::key_service_client::KeyServiceClient;
+use quorate_wire::quorate::v1::schema_plan_service_client::SchemaPlanServiceClient;
+use quorate_wire::quorate::v1::schema_shadow_service_client::SchemaShadowServiceClient;
+use quorate_wire::quorate::v1::schema_version_service_client::SchemaVersionServiceClient;
+use quorate_wire::quorate::v1::store_service_client::StoreServiceClient;
+use quorate_wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
 use tonic_health::pb::health_client::HealthClient;
-
-use crate::model::limits;
-use crate::wire::authzed::v1::experimental_service_client::ExperimentalServiceClient;
-use crate::wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
-use crate::wire::authzed::v1::schema_service_client::SchemaServiceClient;
-use crate::wire::authzed::v1::watch_service_client::WatchServiceClient;
-use crate::wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
-use crate::wire::quorate::v1::backup_service_client::BackupServiceClient;
-use crate::wire::quorate::v1::cluster_service_client::ClusterServiceClient;
-use crate::wire::quorate::v1::connector_service_client::ConnectorServiceClient;
-use crate::wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
-use crate::wire::quorate::v1::edge_service_client::EdgeServiceClient;
-use crate::wire::quorate::v1::history_service_client::HistoryServiceClient;
-use crate::wire::quorate::v1::key_service_client::KeyServiceClient;
-use crate::wire::quorate::v1::schema_plan_service_client::SchemaPlanServiceClient;
-use crate::wire::quorate::v1::schema_shadow_service_client::SchemaShadowServiceClient;
-use crate::wire::quorate::v1::schema_version_service_client::SchemaVersionServiceClient;
-use crate::wire::quorate::v1::store_service_client::StoreServiceClient;
-use crate::wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
 
 /// Largest message of a backup: the list of its files.
 const BACKUP_BYTES: usize = 256 << 20;

@@ -5,14 +5,14 @@
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_core::model::TimestampMs;
+use quorate_validation::text_format::relationship_syntax::parse_time;
 use serde_json::{Value, json};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 use tonic_types::StatusExt as _;
 
-use crate::model::TimestampMs;
 use crate::output::note;
-use crate::relationship_syntax::parse_time;
 
 const AT: &str = "quorate-at";
 const PAST: &str = "quorate-past";

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use apache_avro::Writer;
-use quorate::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
 
 use super::{BackupError, BackupReader};
 use crate::zed_backup::{SCHEMA, relationship_record, schema_record};

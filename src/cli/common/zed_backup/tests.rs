@@ -1,7 +1,7 @@
 //! Backups written by this program, and by another one, can be read.
 
-use quorate::text_format::relationship_syntax::{RelationshipText, parse_tuple, relationship_to_wire};
-use quorate::wire::authzed::v1::Relationship;
+use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_tuple, relationship_to_wire};
+use quorate_wire::authzed::v1::Relationship;
 
 use super::{BackupError, BackupReader, BackupWriter};
 

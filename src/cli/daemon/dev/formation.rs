@@ -5,18 +5,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_cli_admin::cluster::state_name;
-
-use super::layout::NodeLayout;
-use crate::call_error::CallError;
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::output::{counted, print_line};
-use crate::tls::TlsArgs;
-use crate::wire::quorate::v1::join_progress::Stage;
-use crate::wire::quorate::v1::status_response::State;
-use crate::wire::quorate::v1::{
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::{counted, print_line};
+use quorate_cli_common::tls::TlsArgs;
+use quorate_wire::quorate::v1::join_progress::Stage;
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{
     InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse, UpgradeRequest,
 };
+
+use super::layout::NodeLayout;
 
 /// The time limit for a call to a node on this machine, which may be busy.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,10 +9,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_cli_common::failure::Failure;
 use quorate_io::atomic_file::{self, Access, Durability};
 use serde::{Deserialize, Serialize};
-
-use crate::failure::Failure;
 
 const RECORD: &str = "dev.json";
 const NEW_RECORD: &str = "dev.json.new";

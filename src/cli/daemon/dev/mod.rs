@@ -13,12 +13,11 @@ use std::process::ExitStatus;
 
 use layout::{Folder, OptionalServices};
 use process::{NodeExit, NodeProcess};
+use quorate::config::parse_key;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{counted, note, print_line};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
-
-use crate::config::parse_key;
-use crate::failure::{Exit, Failure};
-use crate::output::{counted, note, print_line};
 
 const EXAMPLES: &str = "\
 Examples:

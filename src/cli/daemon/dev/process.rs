@@ -10,14 +10,14 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use quorate_cli_common::failure::Failure;
+use quorate_io::variable;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::layout::NodeLayout;
-use crate::config::variable;
-use crate::failure::Failure;
 
 /// Opening a large store after a crash takes time, but on a laptop less than this.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

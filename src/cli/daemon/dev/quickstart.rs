@@ -5,20 +5,20 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::print_line;
+use quorate_cli_common::tls::TlsArgs;
 use quorate_cli_data::relationship::write_request;
+use quorate_core::model::{Tuple, TupleKey};
+use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_relationship, subject_to_wire};
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{CheckPermissionRequest, Consistency, ReadSchemaRequest, WriteSchemaRequest, ZedToken};
 
 use super::layout::NodeLayout;
 use super::process::KillTarget;
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::model::{Tuple, TupleKey};
-use crate::output::print_line;
-use crate::relationship_syntax::{object_to_wire, parse_relationship, subject_to_wire};
-use crate::tls::TlsArgs;
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{CheckPermissionRequest, Consistency, ReadSchemaRequest, WriteSchemaRequest, ZedToken};
 
 /// The time limit for a call to a node on this machine, which may be busy.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

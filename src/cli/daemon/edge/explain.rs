@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::text_file;
 use quorate_gate::{Explained, Freshness, OriginalRequest, RuleResult, Rules, Tokens, Trust, explain, request_line};
 use serde_json::{Map, Value, json};
-
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, note};
-use crate::text_file;
 
 const EXAMPLES: &str = "\
 Examples:

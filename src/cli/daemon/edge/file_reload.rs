@@ -8,16 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate::security::{Denied, KeyHolder, Keyring, Scope, certificate_credential};
 use quorate_audit::{AuditLog, Credential, TokenHolder};
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::{Error, ErrorCode, KeyBinding, RelationName, StoreRef, TypeName};
 use quorate_edge::{Certificate, PointLimits, Question};
 use quorate_gate::ReloadableRules;
+use quorate_wire::quorate::v1::ListKeyUseResponse;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
-
-use crate::failure::Failure;
-use crate::model::{Error, ErrorCode, KeyBinding, RelationName, StoreRef, TypeName};
-use crate::security::{Denied, KeyHolder, Keyring, Scope, certificate_credential};
-use crate::wire::quorate::v1::ListKeyUseResponse;
 
 /// The target by which filters of the log know these lines.
 const LOG_TARGET: &str = "quorate_cli::cli::edge::file_reload";

@@ -1,14 +1,13 @@
 //! `quorate edge`: enforcement points beside an application.
 
 use clap::Subcommand;
-use quorate::schema::{Question, stored_for};
+use quorate_cli_common::await_enforced;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::Output;
+use quorate_cli_common::store_schema;
+use quorate_core::schema::{Question, stored_for};
 use serde_json::json;
-
-use crate::await_enforced;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::output::Output;
-use crate::store_schema;
 
 mod explain;
 mod file_reload;
@@ -89,7 +88,7 @@ pub(super) async fn scope(connection: &ConnectionArgs, args: ScopeArgs) -> Resul
     for (definition, name) in
         relations.iter().filter(|(of, name)| schema.attribute(of.as_str(), name.as_str()).is_some())
     {
-        crate::output::note(format_args!(
+        quorate_cli_common::output::note(format_args!(
             "note: {definition}#{name} is an attribute: each such edge holds its value for every {definition}"
         ));
     }

@@ -1,13 +1,12 @@
 //! `quorate edge mode`: whose decisions count while an old system is being replaced.
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_core::model::{RolloutShare, TypeName};
+use quorate_validation::text_format::relationship_syntax::parse_type;
+use quorate_wire::quorate::v1::{PointMode, SetPointModeRequest, TypeMode};
 use serde_json::{Value, json};
-
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::model::{RolloutShare, TypeName};
-use crate::relationship_syntax::parse_type;
-use crate::wire::quorate::v1::{PointMode, SetPointModeRequest, TypeMode};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -4,7 +4,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate::config::{AuditFile, AuditOverrides, AuditSection, ConfigError};
+use quorate::telemetry;
+use quorate::telemetry::finish_log;
 use quorate_audit::AuditLog;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_line};
+use quorate_cli_common::shutdown::{stop_on_signals, stop_without_parent};
+use quorate_core::text_encoding;
 use quorate_edge::{Certificate, ClusterEndpoints, Edge, EdgeListener, EdgeServices, Question, Settings, TlsFiles};
 use quorate_gate::authzen::PublicAddress;
 use quorate_gate::forward_auth::Origin;
@@ -14,14 +23,6 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::file_reload::{EdgeKeys, ReloadedFiles};
-use crate::config::{AuditFile, AuditOverrides, AuditSection, ConfigError};
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::output::{note, print_line};
-use crate::shutdown::{stop_on_signals, stop_without_parent};
-use crate::telemetry;
-use crate::text_encoding;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -389,9 +390,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let settings = Settings { audit: audit.clone(), ..own.settings(questions, endpoints)? };
     let edge = connect(settings).map_err(|error| Failure::new(error.message))?;
     let stop = CancellationToken::new();
-    stop_on_signals(&stop)?;
+    stop_on_signals(&stop, finish_log)?;
     if args.exit_with_parent {
-        stop_without_parent(stop.clone());
+        stop_without_parent(stop.clone(), finish_log);
     }
     let is_json = connection.json;
     if is_json {

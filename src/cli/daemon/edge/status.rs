@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, NodeClient};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, print_answer, table};
+use quorate_wire::quorate::v1::{ListPointsRequest, PointQuestion, PointStatus, RemovePointRequest};
 use serde_json::{Value, json};
 
 use super::mode;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT, NodeClient};
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, print_answer, table};
-use crate::wire::quorate::v1::{ListPointsRequest, PointQuestion, PointStatus, RemovePointRequest};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -5,24 +5,24 @@ use std::path::PathBuf;
 
 use futures::StreamExt as _;
 use prost_types::Struct;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::consistency::{BatchConsistency, ConsistencyArgs};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::input_file;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{Output, note, progress};
+use quorate_core::model::{Decision, TupleKey};
+use quorate_validation::text_format::file_kind::FileKind;
+use quorate_validation::text_format::relationship_syntax::{object_to_wire, subject_to_wire};
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
+use quorate_wire::authzed::v1::{
+    CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem, Consistency,
+};
 use serde_json::json;
 
 use super::check::{decision, to_json, to_text};
 use crate::batch_reader::{Batch, Batches, Duplicates};
-use crate::connection::{Connection, ConnectionArgs};
-use crate::consistency::{BatchConsistency, ConsistencyArgs};
-use crate::failure::{Exit, Failure};
-use crate::file_kind::FileKind;
-use crate::input_file;
-use crate::interrupt::Interrupt;
-use crate::model::{Decision, TupleKey};
-use crate::output::{Output, note, progress};
 use crate::permission::ContextArgs;
-use crate::relationship_syntax::{object_to_wire, subject_to_wire};
-use crate::wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
-use crate::wire::authzed::v1::{
-    CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem, Consistency,
-};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -155,7 +155,7 @@ fn request(
 async fn ask(
     cluster: &Connection,
     request: CheckBulkPermissionsRequest,
-) -> Result<crate::wire::authzed::v1::CheckBulkPermissionsResponse, Failure> {
+) -> Result<quorate_wire::authzed::v1::CheckBulkPermissionsResponse, Failure> {
     let answer = cluster.read(async |node| node.permissions().check_bulk_permissions(request.clone()).await).await?;
     Ok(answer)
 }

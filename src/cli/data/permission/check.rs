@@ -1,23 +1,23 @@
 //! `quorate permission check`.
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::consistency::ConsistencyArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::print_line;
 use quorate_convert::{ProofForm, to_decision};
+use quorate_core::model::{Decision, ObjectRef, RelationName, SubjectRef};
+use quorate_validation::text_format::relationship_syntax::{
+    object_to_wire, parse_object, parse_relation, parse_relationship, parse_subject, subject_to_wire,
+};
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::{CheckPermissionRequest, ComputablePermissionsRequest, PartialCaveatInfo};
+use quorate_wire::quorate::v1::ContentChangeCheckRequest;
 use serde_json::json;
 
 use super::proof_tree::ProofTree;
 use super::{explain, proof_writes};
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::consistency::ConsistencyArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::{Decision, ObjectRef, RelationName, SubjectRef};
-use crate::output::print_line;
 use crate::permission::ContextArgs;
-use crate::relationship_syntax::{
-    object_to_wire, parse_object, parse_relation, parse_relationship, parse_subject, subject_to_wire,
-};
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::{CheckPermissionRequest, ComputablePermissionsRequest, PartialCaveatInfo};
-use crate::wire::quorate::v1::ContentChangeCheckRequest;
 
 const EXAMPLES: &str = "\
 Examples:

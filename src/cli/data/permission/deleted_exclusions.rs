@@ -9,18 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::failure::Failure;
 use quorate_convert::{ProofForm, typed_explanation};
+use quorate_core::caveat::ValueType;
+use quorate_core::model::ObjectId;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::{CheckPermissionRequest, CheckPermissionResponse, RelationshipFilter};
+use quorate_wire::quorate::v1::{ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
-
-use crate::call_error::CallError;
-use crate::caveat::ValueType;
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::model::ObjectId;
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::{CheckPermissionRequest, CheckPermissionResponse, RelationshipFilter};
-use crate::wire::quorate::v1::{ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
 
 /// The checks for one permission, beyond which the search gives up.
 const MAX_CHECKS: usize = 100;

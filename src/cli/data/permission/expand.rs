@@ -1,19 +1,18 @@
 //! `quorate permission expand`.
 
-use serde_json::{Value, json};
-
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::consistency::ConsistencyArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::{ObjectRef, RelationName};
-use crate::output::Output;
-use crate::relationship_syntax::{
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::consistency::ConsistencyArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::Output;
+use quorate_core::model::{ObjectRef, RelationName};
+use quorate_validation::text_format::plain_values;
+use quorate_validation::text_format::relationship_syntax::{
     object_to_wire, parse_object, parse_relation, wire_object_to_text, wire_subject_to_text,
 };
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::algebraic_subject_set::Operation;
-use crate::wire::authzed::v1::permission_relationship_tree::TreeType;
-use crate::wire::authzed::v1::{ExpandPermissionTreeRequest, PermissionRelationshipTree};
+use quorate_wire::authzed::v1::algebraic_subject_set::Operation;
+use quorate_wire::authzed::v1::permission_relationship_tree::TreeType;
+use quorate_wire::authzed::v1::{ExpandPermissionTreeRequest, PermissionRelationshipTree};
+use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:

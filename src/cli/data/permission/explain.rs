@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use quorate_convert::{ProofOutline, typed_explanation};
+use quorate_core::text_encoding::printable;
+use quorate_wire::authzed::v1::DebugInformation;
+use quorate_wire::quorate::v1::Verdict;
 use serde_json::{Value, json};
 
 use super::legacy_trace;
 use super::proof_tree::{ProofTree, ReasonKind};
-use crate::text_encoding::printable;
-use crate::wire::authzed::v1::DebugInformation;
-use crate::wire::quorate::v1::Verdict;
 
 /// The proof in an answer, in whichever form the server has sent it.
 pub fn proof_in(debug: &DebugInformation) -> Option<ProofTree> {
@@ -65,13 +65,13 @@ pub fn to_json(proof: &ProofTree) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::KeyBinding;
-    use quorate::text_format::relationship_syntax::{
+    use quorate_convert::{ProofForm, ProofRecipient};
+    use quorate_core::model::KeyBinding;
+    use quorate_validation::text_format::relationship_syntax::{
         object_to_wire, parse_object, parse_relationship, subject_to_wire,
     };
-    use quorate::wire::authzed::v1::Relationship;
-    use quorate::wire::quorate::v1::{Explanation, Proof, ProofCondition, ProofStep, RelationshipProof};
-    use quorate_convert::{ProofForm, ProofRecipient};
+    use quorate_wire::authzed::v1::Relationship;
+    use quorate_wire::quorate::v1::{Explanation, Proof, ProofCondition, ProofStep, RelationshipProof};
 
     use super::*;
 

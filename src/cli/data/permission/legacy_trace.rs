@@ -3,13 +3,14 @@
 //! This is the only code that reads the words in the `source` of a trace, and it only decides what is printed. The words
 //! are those of released servers, so they cannot change.
 
+use quorate_validation::text_format::plain_values;
+use quorate_validation::text_format::relationship_syntax::parse_relationship;
+use quorate_wire::authzed::v1::caveat_eval_info::Result as CaveatResult;
+use quorate_wire::authzed::v1::check_debug_trace::{Permissionship, Resolution};
+use quorate_wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace};
+use quorate_wire::quorate::v1::Verdict;
+
 use super::proof_tree::{ProofTree, Reason, ReasonKind, condition_line, question};
-use crate::relationship_syntax::parse_relationship;
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::caveat_eval_info::Result as CaveatResult;
-use crate::wire::authzed::v1::check_debug_trace::{Permissionship, Resolution};
-use crate::wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace};
-use crate::wire::quorate::v1::Verdict;
 
 pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
     let info = trace.caveat_evaluation_info.as_ref();

@@ -3,25 +3,25 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use tonic::Streaming;
-
-use crate::call_error::CallError;
-use crate::connection::ConnectionArgs;
-use crate::consistency::ConsistencyArgs;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::{ObjectRef, RelationName, SubjectRef, TypeName, limits};
-use crate::output::{Output, note};
-use crate::permission::ContextArgs;
-use crate::relationship_syntax::{
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::consistency::ConsistencyArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{Output, note};
+use quorate_core::model::{ObjectRef, RelationName, SubjectRef, TypeName, limits};
+use quorate_validation::text_format::plain_values;
+use quorate_validation::text_format::relationship_syntax::{
     object_to_wire, parse_object, parse_relation, parse_subject, parse_subject_kind, parse_type, subject_to_wire,
 };
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::{
+use quorate_wire::authzed::v1::{
     Cursor, LookupPermissionship, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
     LookupSubjectsResponse, PartialCaveatInfo, ResolvedSubject,
 };
+use serde_json::{Value, json};
+use tonic::Streaming;
+
+use crate::permission::ContextArgs;
 
 const LOOKUP_RESOURCES_EXAMPLES: &str = "\
 Examples:

@@ -6,12 +6,12 @@ use clap::Subcommand;
 pub use explain::{proof_in, to_json as proof_to_json, to_text as proof_to_text};
 pub use proof_tree::ProofTree;
 use prost_types::Struct;
-
-use crate::api::from_json_text;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::SchemaVersionId;
-use crate::relationship_syntax::look_alike_in;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::past::BackupOpener;
+use quorate_convert::from_json_text;
+use quorate_core::model::SchemaVersionId;
+use quorate_validation::text_format::relationship_syntax::look_alike_in;
 
 mod bulk;
 mod check;
@@ -35,6 +35,15 @@ pub struct PermissionArgs {
     schema_version: Option<SchemaVersionId>,
     #[command(subcommand)]
     command: PermissionCommand,
+}
+
+impl PermissionArgs {
+    /// The same command, whose `--backup` is served by `open`.
+    #[must_use]
+    pub fn with_backups(mut self, open: BackupOpener) -> Self {
+        self.connection.backup_opener = Some(open);
+        self
+    }
 }
 
 #[derive(Debug, Subcommand)]

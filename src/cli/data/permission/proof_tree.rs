@@ -1,11 +1,10 @@
 //! The proof of a check as the command line shows it, made from the typed explanation that a server sends.
 
 use quorate_convert::{Note, ProofOutline, to_stored_tuple};
-
-use crate::model::TupleKey;
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::ObjectReference;
-use crate::wire::quorate::v1::{CaveatResult, Verdict};
+use quorate_core::model::TupleKey;
+use quorate_validation::text_format::plain_values;
+use quorate_wire::authzed::v1::ObjectReference;
+use quorate_wire::quorate::v1::{CaveatResult, Verdict};
 
 /// A relation or permission on one object, with its reasons. The decoder of messages bounds the depth.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::write_record::to_cells;
 use quorate_convert::{to_stored_tuple, typed_explanation};
+use quorate_core::model::TupleKey;
+use quorate_core::text_encoding::printable;
+use quorate_wire::authzed::v1::{Consistency, DebugInformation};
+use quorate_wire::quorate::v1::Proof;
 
-use crate::connection::Connection;
-use crate::model::TupleKey;
 use crate::relationship::{only, read_log};
-use crate::text_encoding::printable;
-use crate::wire::authzed::v1::{Consistency, DebugInformation};
-use crate::wire::quorate::v1::Proof;
-use crate::write_record::to_cells;
 
 /// The writes of one explanation whose records are read, each with a call.
 const MAX_WRITES: usize = 60;

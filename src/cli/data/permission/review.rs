@@ -8,28 +8,30 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use prost_types::Struct;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, PastQuestion};
+use quorate_cli_common::consistency::{ConsistencyArgs, exactly};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::note;
 use quorate_convert::ProofForm;
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey};
+use quorate_validation::text_format::relationship_syntax::{
+    object_to_wire, parse_object, parse_relation, parse_subject, subject_to_wire,
+};
+use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::{
+    CheckPermissionRequest, Consistency, LookupResourcesRequest, LookupSubjectsRequest, ObjectReference,
+    ReflectSchemaRequest, ReflectionDefinition, ResolvedSubject, SubjectReference,
+};
+use quorate_wire::quorate::v1::LoggedRelationship;
 
 use super::deleted_exclusions::DeletedExclusions;
 use super::lookup::MissingContext;
 use super::proof_tree::{ProofTree, ReasonKind};
 use super::review_report::{self, Grant, ReportFormat};
 use super::{ContextArgs, explain};
-use crate::call_error::CallError;
-use crate::caveat::ValueType;
-use crate::connection::{Connection, ConnectionArgs, PastQuestion};
-use crate::consistency::{ConsistencyArgs, exactly};
-use crate::failure::{Exit, Failure};
-use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey};
-use crate::output::note;
 use crate::relationship::{only, read_log};
-use crate::relationship_syntax::{object_to_wire, parse_object, parse_relation, parse_subject, subject_to_wire};
-use crate::wire::authzed::v1::consistency::Requirement;
-use crate::wire::authzed::v1::{
-    CheckPermissionRequest, Consistency, LookupResourcesRequest, LookupSubjectsRequest, ObjectReference,
-    ReflectSchemaRequest, ReflectionDefinition, ResolvedSubject, SubjectReference,
-};
-use crate::wire::quorate::v1::LoggedRelationship;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,17 +1,19 @@
 //! Prints a review of permissions as a table, as CSV or as JSON.
 
 use clap::ValueEnum;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::{Output, note, table};
+use quorate_cli_common::write_record::to_cells;
+use quorate_validation::text_format::relationship_syntax::{
+    RelationshipText, wire_object_to_text, wire_subject_to_text,
+};
+use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
+use quorate_wire::quorate::v1::LoggedRelationship;
 use serde_json::{Value, json};
 
 use super::lookup::MissingContext;
-use crate::connection::ConnectionArgs;
-use crate::failure::Failure;
-use crate::output::{Output, note, table};
 use crate::relationship::{logged_to_json, note_missing_records};
-use crate::relationship_syntax::{RelationshipText, wire_object_to_text, wire_subject_to_text};
-use crate::wire::authzed::v1::{ObjectReference, SubjectReference};
-use crate::wire::quorate::v1::LoggedRelationship;
-use crate::write_record::to_cells;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum ReportFormat {

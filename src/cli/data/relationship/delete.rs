@@ -5,6 +5,17 @@
 //! relationships. So a single relationship is deleted by a filter that matches only this one: a user must notice a
 //! mistyped revocation.
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::IdempotencyKeyArgs;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, print_line};
+use quorate_cli_common::write_record::ReasonArgs;
+use quorate_core::model::Tuple;
+use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_tuple};
+use quorate_wire::authzed::v1::RelationshipFilter;
+use quorate_wire::authzed::v1::relationship_update::Operation;
 use serde_json::json;
 
 use super::deletion::{DeleteResult, TIMEOUT, at_once, conclude, delete, interrupted_wait, may_delete, step_of};
@@ -12,18 +23,7 @@ use super::disambiguation::{disambiguate, first, only};
 use super::filter::FilterArgs;
 use super::written_range::WrittenRange;
 use super::{owned, write};
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::IdempotencyKeyArgs;
-use crate::interrupt::Interrupt;
-use crate::model::Tuple;
-use crate::output::{note, print_line};
-use crate::relationship_syntax::{RelationshipText, parse_tuple};
 use crate::value_speller::ValueSpeller;
-use crate::wire::authzed::v1::RelationshipFilter;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::write_record::ReasonArgs;
 
 const EXAMPLES: &str = "\
 Examples:

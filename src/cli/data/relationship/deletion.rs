@@ -5,22 +5,22 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use std::pin::pin;
 use std::time::Duration;
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
+use quorate_cli_common::output::{note, progress};
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
+use quorate_wire::authzed::v1::precondition::Operation;
+use quorate_wire::authzed::v1::{
+    DeleteRelationshipsRequest, Precondition, ReadRelationshipsRequest, RelationshipFilter,
+};
 use tokio::time::Instant;
 
 use super::disambiguation::first;
 use super::written_range::WrittenRange;
-use crate::call_error::CallError;
-use crate::connection::Connection;
-use crate::consistency::fully_consistent;
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::{NOTHING_WRITTEN, WriteKey};
-use crate::output::{note, progress};
-use crate::relationship_syntax::RelationshipText;
-use crate::wire::authzed::v1::delete_relationships_response::DeletionProgress;
-use crate::wire::authzed::v1::precondition::Operation;
-use crate::wire::authzed::v1::{
-    DeleteRelationshipsRequest, Precondition, ReadRelationshipsRequest, RelationshipFilter,
-};
 
 /// The time limit for one call, which counts the matches or deletes one step.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);

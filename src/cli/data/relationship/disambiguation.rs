@@ -1,15 +1,14 @@
 //! Which relationship a text names. In a store of OpenFGA's language, `doc:1#viewer@user:a[b]` is the user `a` with the
 //! condition `b`, or a user whose id is `a[b]`. A deletion must not take one for the other.
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::{CaveatUse, Language, Qualifiers, SubjectRef, Tuple, TupleKey};
+use quorate_wire::authzed::v1::subject_filter::RelationFilter;
+use quorate_wire::authzed::v1::{ReadRelationshipsRequest, Relationship, RelationshipFilter, SubjectFilter};
 use tonic::Code;
-
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::consistency::fully_consistent;
-use crate::failure::Failure;
-use crate::model::{CaveatUse, Language, Qualifiers, SubjectRef, Tuple, TupleKey};
-use crate::wire::authzed::v1::subject_filter::RelationFilter;
-use crate::wire::authzed::v1::{ReadRelationshipsRequest, Relationship, RelationshipFilter, SubjectFilter};
 
 /// The relationships that `tuples` name in their store.
 pub(super) async fn disambiguate(connection: &ConnectionArgs, tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Failure> {
@@ -103,7 +102,7 @@ pub(crate) fn only(key: &TupleKey) -> RelationshipFilter {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::parse_tuple;
+    use quorate_validation::text_format::relationship_syntax::parse_tuple;
 
     use super::*;
 

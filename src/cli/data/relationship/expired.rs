@@ -1,9 +1,9 @@
 //! The warning about relationships that have expired when they are written. This machine's clock decides.
 
-use crate::clock::wall_clock;
-use crate::model::Tuple;
-use crate::output::note;
-use crate::validation::expired_already;
+use quorate_cli_common::output::note;
+use quorate_core::model::Tuple;
+use quorate_io::wall_clock;
+use quorate_validation::expired_already;
 
 /// The written relationships that had expired.
 #[derive(Debug, Default)]

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::schema::{Schema, spicedb};
-
-use crate::caveat::ValueType;
-use crate::connection::Connection;
-use crate::output::note;
-use crate::wire::authzed::v1::{ObjectReference, ReadSchemaRequest, Relationship};
-use crate::wire::quorate::v1::GetFloorsRequest;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::output::note;
+use quorate_core::caveat::ValueType;
+use quorate_core::schema::{Schema, spicedb};
+use quorate_wire::authzed::v1::{ObjectReference, ReadSchemaRequest, Relationship};
+use quorate_wire::quorate::v1::GetFloorsRequest;
 
 /// How long each question may take: a list of an older state needs no leader, and must not wait for one.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
 //! The filter flags of commands that read, delete or watch relationships.
 
-use crate::failure::Failure;
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::subject_filter::RelationFilter;
-use crate::wire::authzed::v1::{RelationshipFilter, SubjectFilter};
+use quorate_cli_common::failure::Failure;
+use quorate_validation::text_format::plain_values;
+use quorate_wire::authzed::v1::subject_filter::RelationFilter;
+use quorate_wire::authzed::v1::{RelationshipFilter, SubjectFilter};
 
 /// Parts of relationships. Omitted parts match anything.
 #[derive(Debug, Clone, Default, clap::Args)]

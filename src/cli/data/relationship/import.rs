@@ -10,6 +10,18 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{note, print_line, progress};
+use quorate_cli_common::write_record::ReasonArgs;
+use quorate_core::model::Tuple;
+use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
+use quorate_validation::text_format::dates::DateOrder;
+use quorate_validation::text_format::line_reader::LineError;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+
 use super::format::{self, AddressCase, Capitals, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
 use super::import_batches::InFlightBatches;
@@ -18,18 +30,7 @@ use super::narrow::{self, RefusedBatch};
 use super::write::write_request;
 use super::written_range::WrittenRange;
 use crate::batch_reader::{Batches, Duplicates};
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::WriteKey;
-use crate::interrupt::Interrupt;
-use crate::line_reader::LineError;
-use crate::model::Tuple;
-use crate::output::{note, print_line, progress};
-use crate::text_encoding::{EncodingError, EncodingErrorKind};
-use crate::text_format::dates::DateOrder;
 use crate::value_speller::ValueSpeller;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::write_record::ReasonArgs;
 
 const EXAMPLES: &str = "\
 Examples:

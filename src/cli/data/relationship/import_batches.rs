@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 use futures::stream::FuturesOrdered;
 use futures::{Stream, StreamExt};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_core::caveat::ValueType;
+use quorate_core::model::Tuple;
+use quorate_validation::text_format::line_reader::LineError;
+use quorate_wire::authzed::v1::{WriteRelationshipsRequest, ZedToken};
 
 use crate::batch_reader::Batch;
-use crate::call_error::CallError;
-use crate::caveat::ValueType;
-use crate::connection::Connection;
-use crate::idempotency_key::WriteKey;
-use crate::line_reader::LineError;
-use crate::model::Tuple;
-use crate::wire::authzed::v1::{WriteRelationshipsRequest, ZedToken};
 
 /// A batch with its result.
 pub(super) type BatchAnswer<T, E> = (Batch<Tuple>, Result<T, E>);

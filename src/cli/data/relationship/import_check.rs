@@ -1,19 +1,19 @@
 //! `quorate relationship import --dry-run`: reads a file, validates each relationship against the store's schema, and writes nothing.
 
-use quorate::schema::Schema;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{counted, note, print_line};
+use quorate_cli_common::store_schema;
 use quorate_convert::to_tuple;
+use quorate_core::model::Language;
+use quorate_core::schema::Schema;
+use quorate_validation::text_format::line_reader::{LineError, Records as _};
+use quorate_validation::text_format::relationship_syntax::relationship_to_wire;
 use serde_json::json;
 
 use super::expired::Expired;
 use super::format::RelationshipFile;
 use super::import_conflicts::{Conflict, WrittenRelations};
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::line_reader::{LineError, Records as _};
-use crate::model::Language;
-use crate::output::{counted, note, print_line};
-use crate::relationship_syntax::relationship_to_wire;
-use crate::store_schema;
 use crate::value_speller::spell;
 
 /// The file is read up to this many faults.

@@ -3,15 +3,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use quorate::schema::Schema;
-
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs, NO_TIME_LIMIT, arriving};
-use crate::consistency::fully_consistent;
-use crate::failure::Failure;
-use crate::model::{RelationName, TupleKey, TypeName, limits};
-use crate::wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
-use crate::wire::quorate::v1::ListSourcesRequest;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, NO_TIME_LIMIT, arriving};
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::{RelationName, TupleKey, TypeName, limits};
+use quorate_core::schema::Schema;
+use quorate_wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
+use quorate_wire::quorate::v1::ListSourcesRequest;
 
 /// The most values of sets that are kept in memory. Further ones are not counted.
 const MAX_VALUES: usize = 5_000_000;

@@ -4,13 +4,13 @@ use std::fmt;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use quorate_cli_common::output::counted;
+use quorate_core::model::Tuple;
 use serde_json::{Value, json};
 
 use super::expired::Expired;
 use super::import_batches::WrittenBatch;
 use crate::batch_reader::Batch;
-use crate::model::Tuple;
-use crate::output::counted;
 
 /// The highest latency that is recorded; longer ones count as this.
 const LONGEST_LATENCY_US: u64 = 3_600_000_000;
@@ -112,7 +112,7 @@ impl ImportStats {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::authzed::v1::ZedToken;
+    use quorate_wire::authzed::v1::ZedToken;
 
     use super::*;
     use crate::batch_reader::{Batches, Duplicates};

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::consistency::ConsistencyArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note, table};
+use quorate_cli_common::write_record::{to_cells, to_json};
+use quorate_core::model::{ObjectRef, RelationName};
+use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_object, parse_relation};
+use quorate_wire::authzed::v1::{Consistency, RelationshipFilter, SubjectFilter};
+use quorate_wire::quorate::v1::{LoggedRelationship, ReadRelationshipLogRequest};
 use serde_json::{Value, json};
-
-use crate::connection::{Connection, ConnectionArgs};
-use crate::consistency::ConsistencyArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::{ObjectRef, RelationName};
-use crate::output::{Output, note, table};
-use crate::relationship_syntax::{RelationshipText, parse_object, parse_relation};
-use crate::wire::authzed::v1::{Consistency, RelationshipFilter, SubjectFilter};
-use crate::wire::quorate::v1::{LoggedRelationship, ReadRelationshipLogRequest};
-use crate::write_record::{to_cells, to_json};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -24,11 +24,11 @@ use clap::Subcommand;
 pub(super) use disambiguation::only;
 pub(super) use filter::FilterArgs;
 pub(super) use log::{logged_to_json, note_missing_records, read_log};
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::past::BackupOpener;
+use quorate_wire::authzed::v1::relationship_update::Operation;
 pub use write::write_request;
-
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::wire::authzed::v1::relationship_update::Operation;
 
 /// The arguments of `quorate relationship`.
 #[derive(Debug, clap::Args)]
@@ -37,6 +37,15 @@ pub struct RelationshipArgs {
     connection: ConnectionArgs,
     #[command(subcommand)]
     command: RelationshipCommand,
+}
+
+impl RelationshipArgs {
+    /// The same command, whose `--backup` is served by `open`.
+    #[must_use]
+    pub fn with_backups(mut self, open: BackupOpener) -> Self {
+        self.connection.backup_opener = Some(open);
+        self
+    }
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,10 +3,11 @@
 //!
 //! A server names the problem, but not its position, which does not help with several hundred lines.
 
+use quorate_cli_common::call_error::CallError;
+use quorate_core::model::Tuple;
+
 use super::import_batches::WrittenBatch;
 use crate::batch_reader::Batch;
-use crate::call_error::CallError;
-use crate::model::Tuple;
 
 /// Why a batch was not written completely.
 pub(super) struct RefusedBatch {

@@ -6,23 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use quorate::schema::{Relation, Schema};
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::consistency::fully_consistent;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{counted, print_answer, print_line};
+use quorate_cli_common::store_schema;
+use quorate_core::schema::{Relation, Schema};
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
+use quorate_wire::quorate::v1::ListSourcesRequest;
 use serde_json::{Value, json};
 
 use super::deletion::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, interrupted_wait};
 use super::written_range::WrittenRange;
-use crate::await_enforced::AwaitArgs;
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs};
-use crate::consistency::fully_consistent;
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::{NOTHING_WRITTEN, WriteKey};
-use crate::interrupt::Interrupt;
-use crate::output::{counted, print_answer, print_line};
-use crate::relationship_syntax::RelationshipText;
-use crate::store_schema;
-use crate::wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
-use crate::wire::quorate::v1::ListSourcesRequest;
 
 /// The most relationships of sources that are named; the others are counted.
 const NAMED: usize = 1_000;

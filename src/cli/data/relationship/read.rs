@@ -3,22 +3,22 @@
 //! On a terminal, it prints a table; otherwise one relationship per line, which `quorate relationship import` can read.
 
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, NO_TIME_LIMIT, arriving};
+use quorate_cli_common::consistency::{ConsistencyArgs, exported_at};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{Output, is_terminal, note, table};
+use quorate_core::model::limits;
+use quorate_validation::text_format::plain_values;
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::{
+    ExportBulkRelationshipsRequest, ReadRelationshipsRequest, ReadRelationshipsResponse, Relationship,
+};
 use tonic::Status;
 
 use super::export_warnings::ExportWarnings;
 use super::filter::FilterArgs;
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs, NO_TIME_LIMIT, arriving};
-use crate::consistency::{ConsistencyArgs, exported_at};
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::limits;
-use crate::output::{Output, is_terminal, note, table};
-use crate::relationship_syntax::RelationshipText;
-use crate::text_format::plain_values;
-use crate::wire::authzed::v1::{
-    ExportBulkRelationshipsRequest, ReadRelationshipsRequest, ReadRelationshipsResponse, Relationship,
-};
 
 const EXAMPLES: &str = "\
 Examples:

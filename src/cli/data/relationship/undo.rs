@@ -3,21 +3,21 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::call_error::{CallError, CallKind};
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::consistency::{fully_consistent, parse_zookie};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
+use quorate_cli_common::output::{Output, counted, note, print_answer, print_line};
+use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::ReflectSchemaRequest;
+use quorate_wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
 use serde_json::{Value, json};
 
 use super::deletion::confirm;
 use super::written_range::WrittenRange;
-use crate::await_enforced::AwaitArgs;
-use crate::call_error::{CallError, CallKind};
-use crate::connection::{Connection, ConnectionArgs};
-use crate::consistency::{fully_consistent, parse_zookie};
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::{NOTHING_WRITTEN, WriteKey};
-use crate::output::{Output, counted, note, print_answer, print_line};
-use crate::relationship_syntax::RelationshipText;
-use crate::wire::authzed::v1::ReflectSchemaRequest;
-use crate::wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
-use crate::write_record::{ReasonArgs, to_cells, to_json};
 
 const EXAMPLES: &str = "\
 Examples:

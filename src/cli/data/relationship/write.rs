@@ -1,19 +1,19 @@
 //! `quorate relationship create` and `touch`: write a few relationships, all or none.
 
+use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::{IdempotencyKeyArgs, WriteKey};
+use quorate_cli_common::write_record::ReasonArgs;
+use quorate_core::model::Tuple;
+use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{RelationshipUpdate, WriteRelationshipsRequest};
 use serde_json::json;
 
 use super::expired::Expired;
 use super::written_range::WrittenRange;
-use crate::await_enforced::AwaitArgs;
-use crate::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
-use crate::failure::{Exit, Failure};
-use crate::idempotency_key::{IdempotencyKeyArgs, WriteKey};
-use crate::model::Tuple;
-use crate::relationship_syntax::{parse_tuple, relationship_to_wire};
 use crate::value_speller::ValueSpeller;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{RelationshipUpdate, WriteRelationshipsRequest};
-use crate::write_record::ReasonArgs;
 
 pub(super) const CREATE_EXAMPLES: &str = "\
 Examples:

@@ -1,13 +1,12 @@
 //! The range of a command's writes, from which a deletion, an import or an undo prints how to take it back.
 
 use parking_lot::Mutex;
-use quorate::consistency::Zookie;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::output::note;
+use quorate_convert::Zookie;
+use quorate_core::model::Revision;
 use serde_json::{Value, json};
-
-use crate::connection::ConnectionArgs;
-use crate::idempotency_key::WriteKey;
-use crate::model::Revision;
-use crate::output::note;
 
 /// The writes of one command. Other servers' tokens name no state before a write, so nothing is printed for them.
 pub(super) struct WrittenRange {

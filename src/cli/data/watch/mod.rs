@@ -7,21 +7,21 @@ mod print;
 
 use std::time::Duration;
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
+use quorate_cli_common::consistency::parse_zookie;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::note;
+use quorate_cli_common::past::{PastArgs, parse_past_time};
+use quorate_core::model::TimestampMs;
+use quorate_wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
+use quorate_wire::quorate::v1::GetFloorsRequest;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
 use self::print::Printer;
-use crate::call_error::CallError;
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
-use crate::consistency::parse_zookie;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::model::TimestampMs;
-use crate::output::note;
-use crate::past::{PastArgs, parse_past_time};
 use crate::relationship::FilterArgs;
-use crate::wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
-use crate::wire::quorate::v1::GetFloorsRequest;
 
 const EXAMPLES: &str = "\
 Examples:

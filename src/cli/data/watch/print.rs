@@ -1,16 +1,15 @@
 //! Prints the messages of a watch, as lines for people or as JSON.
 
 use prost_types::value::Kind;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::Output;
+use quorate_cli_common::write_record::to_json;
+use quorate_convert::to_json_text;
+use quorate_validation::text_format::relationship_syntax::RelationshipText;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{RelationshipUpdate, WatchResponse};
+use quorate_wire::quorate::v1::WriteRecord;
 use serde_json::{Value, json};
-
-use crate::api::to_json_text;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::relationship_syntax::RelationshipText;
-use crate::wire::authzed::v1::relationship_update::Operation;
-use crate::wire::authzed::v1::{RelationshipUpdate, WatchResponse};
-use crate::wire::quorate::v1::WriteRecord;
-use crate::write_record::to_json;
 
 pub(super) struct Printer {
     output: Output,
@@ -107,8 +106,8 @@ fn document(message: WatchResponse) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
-    use quorate::wire::authzed::v1::ZedToken;
+    use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+    use quorate_wire::authzed::v1::ZedToken;
 
     use super::*;
 

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use prost_types::Timestamp;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::{Code, Request, Response, Status};
-
-use crate::backoff::Backoff;
-use crate::call_error::{CallError, CallKind};
-use crate::connection::{Connection, ConnectionArgs, OpenfgaClient};
-use crate::failure::Failure;
-use crate::model::limits;
-use crate::openfga::TargetArgs;
-use crate::source::SourceArgs;
-use crate::wire::openfga::v1::{
+use quorate_cli_common::call_error::{CallError, CallKind};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, OpenfgaClient};
+use quorate_cli_common::failure::Failure;
+use quorate_core::model::limits;
+use quorate_wire::openfga::v1::{
     Assertion, AuthorizationModel, ConsistencyPreference, CreateStoreRequest, ListStoresRequest, ReadAssertionsRequest,
     ReadAuthorizationModelsRequest, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadResponse, Store,
     WriteAssertionsRequest, WriteAuthorizationModelRequest, WriteRequest,
 };
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::{Code, Request, Response, Status};
+
+use crate::backoff::Backoff;
+use crate::openfga::TargetArgs;
+use crate::source::SourceArgs;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum page size of the protocol.

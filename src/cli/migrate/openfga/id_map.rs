@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::file_permissions;
 use serde::{Deserialize, Serialize};
-
-use crate::failure::Failure;
-use crate::file_permissions;
 
 const FORMAT: u32 = 1;
 

@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use client::OpenfgaEndpoint;
 use id_map::IdMap;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, parse_endpoint};
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{Output, note, print_line, progress};
+use quorate_cli_common::tls::TlsArgs;
 use serde_json::json;
 use store_copy::{StoreCopy, StoreCopyResult};
 pub(super) use to_openfga as run_back;
 
 use super::restrictions::{RestrictionArgs, tighten_at_stop};
 use super::source::SourceArgs;
-use crate::connection::{Connection, ConnectionArgs, parse_endpoint};
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::Interrupt;
-use crate::output::{Output, note, print_line, progress};
-use crate::tls::TlsArgs;
 
 mod client;
 mod id_map;

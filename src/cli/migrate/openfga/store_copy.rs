@@ -7,20 +7,20 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::{TryStreamExt as _, stream};
 use prost_types::Timestamp;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::{note, progress};
+use quorate_convert::to_json_text;
+use quorate_core::model::Language;
+use quorate_wire::openfga::v1::{
+    Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest, WriteRequestDeletes,
+    WriteRequestWrites,
+};
 
 use super::CopyArgs;
 use super::client::OpenfgaEndpoint;
 use super::id_map::{CopiedStore, IdMap};
-use crate::api::to_json_text;
-use crate::call_error::CallError;
-use crate::failure::Failure;
-use crate::model::Language;
-use crate::output::{note, progress};
 use crate::restrictions::RestrictionCopy;
-use crate::wire::openfga::v1::{
-    Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest, WriteRequestDeletes,
-    WriteRequestWrites,
-};
 
 /// Also read changes from this long before the copy began: clocks differ, and a source may report a write late.
 /// Repeating changes has no effect as long as they are in order.
@@ -168,7 +168,7 @@ impl StoreCopy {
             tuples.iter().for_each(|(tuple, _)| all.add(tuple));
             bar.set_message(format!(
                 "{}: {} tuples copied",
-                quorate::text_encoding::printable(&self.moved.name),
+                quorate_core::text_encoding::printable(&self.moved.name),
                 all.count()
             ));
         }
@@ -441,7 +441,7 @@ fn hash(parts: &[&str]) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::openfga::v1::RelationshipCondition;
+    use quorate_wire::openfga::v1::RelationshipCondition;
 
     use super::*;
 

@@ -6,17 +6,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-use tonic::{Code, Status, Streaming};
-
-use crate::call_error::CallError;
-use crate::connection::{Connection, arriving};
-use crate::consistency::{at_least, exactly, exported_at};
-use crate::wire::authzed::v1::{
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, arriving};
+use quorate_cli_common::consistency::{at_least, exactly, exported_at};
+use quorate_wire::authzed::v1::{
     BulkExportRelationshipsRequest, BulkExportRelationshipsResponse, Cursor, ExportBulkRelationshipsRequest,
     ExportBulkRelationshipsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse, Relationship,
     RelationshipFilter,
 };
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Status, Streaming};
 
 /// The number of relationships in a page: as many as fit into one write.
 const PAGE: u32 = 1000;

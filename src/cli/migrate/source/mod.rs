@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use export::{ExportPosition, Page, Pages};
-use tonic::{Code, Streaming};
-
-use crate::call_error::CallError;
-use crate::connection::{Connection, parse_endpoint};
-use crate::consistency::{exactly, fully_consistent};
-use crate::failure::Failure;
-use crate::model::StoreRef;
-use crate::tls::TlsArgs;
-use crate::wire::authzed::v1::{
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, parse_endpoint};
+use quorate_cli_common::consistency::{exactly, fully_consistent};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::tls::TlsArgs;
+use quorate_core::model::StoreRef;
+use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem, CheckBulkPermissionsResponse,
     ReadRelationshipsRequest, ReadSchemaRequest, Relationship, RelationshipFilter, WatchKind, WatchRequest,
     WatchResponse, ZedToken,
 };
+use tonic::{Code, Streaming};
 
 mod export;
 

@@ -4,15 +4,15 @@
 use std::collections::BinaryHeap;
 use std::time::Instant;
 
-use quorate::schema::spicedb;
+use quorate_cli_common::failure::Failure;
+use quorate_core::schema::spicedb;
+use quorate_validation::text_format::relationship_syntax::wire_object_to_text;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use quorate_wire::authzed::v1::{CheckBulkPermissionsPair, CheckBulkPermissionsRequestItem, Relationship};
 
 use super::fingerprint::subject_text;
-use crate::failure::Failure;
-use crate::relationship_syntax::wire_object_to_text;
 use crate::verify::Sides;
-use crate::wire::authzed::v1::check_bulk_permissions_pair::Response;
-use crate::wire::authzed::v1::check_permission_response::Permissionship;
-use crate::wire::authzed::v1::{CheckBulkPermissionsPair, CheckBulkPermissionsRequestItem, Relationship};
 
 /// The number of checks in a request.
 const CHECKS_PER_REQUEST: usize = 100;
@@ -124,7 +124,9 @@ fn to_answer(pair: CheckBulkPermissionsPair) -> Answer {
 }
 
 fn question(item: &CheckBulkPermissionsRequestItem) -> String {
-    let subject = crate::relationship_syntax::wire_subject_to_text(item.subject.clone().unwrap_or_default());
+    let subject = quorate_validation::text_format::relationship_syntax::wire_subject_to_text(
+        item.subject.clone().unwrap_or_default(),
+    );
     format!("{}#{}@{subject}", wire_object_to_text(item.resource.clone()), item.permission)
 }
 
@@ -195,7 +197,7 @@ impl Sample {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+    use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
 
     use super::*;
 

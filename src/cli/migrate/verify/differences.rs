@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::failure::Failure;
+use quorate_wire::authzed::v1::subject_filter::RelationFilter;
+use quorate_wire::authzed::v1::{Relationship, RelationshipFilter, SubjectFilter};
+
 use super::fingerprint::{Fingerprint, bucket, hash, text};
 use crate::destination::types_of;
-use crate::failure::Failure;
 use crate::initial_copy::prefetch;
 use crate::verify::Sides;
-use crate::wire::authzed::v1::subject_filter::RelationFilter;
-use crate::wire::authzed::v1::{Relationship, RelationshipFilter, SubjectFilter};
 
 /// The maximum number of buckets that are read again, and of relationships that are kept meanwhile.
 const MAX_BUCKETS: usize = 256;

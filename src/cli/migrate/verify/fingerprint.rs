@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::relationship_syntax::{RelationshipText, wire_subject_to_text};
-use crate::wire::authzed::v1::Relationship;
+use quorate_validation::text_format::relationship_syntax::{RelationshipText, wire_subject_to_text};
+use quorate_wire::authzed::v1::Relationship;
 
 /// The number of sums. Each covers a part of the relationships.
 pub(super) const BUCKETS: usize = 1 << 14;
@@ -96,7 +96,7 @@ impl Fingerprint {
 
 #[cfg(test)]
 mod tests {
-    use quorate::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
+    use quorate_validation::text_format::relationship_syntax::{parse_tuple, relationship_to_wire};
 
     use super::*;
 

@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 use answers::{Answers, Sample};
 use differences::Differences;
 use fingerprint::Fingerprint;
-use quorate::consistency::Zookie;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::duration::parse_timeout;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, progress, table};
+use quorate_convert::Zookie;
+use quorate_core::model::Language;
 use serde_json::json;
 
 use super::destination::{Destination, types_of};
 use super::initial_copy::prefetch;
 use super::restrictions::{RestrictionArgs, RestrictionCopy};
 use super::source::{Head, SourceArgs, SourceStoreArgs, problem};
-use crate::call_error::CallError;
-use crate::connection::ConnectionArgs;
-use crate::duration::parse_timeout;
-use crate::failure::{Exit, Failure};
-use crate::model::Language;
-use crate::output::{Output, progress, table};
 use crate::source::Source;
 
 mod answers;
@@ -138,7 +138,7 @@ async fn read(
 
 /// Whether two schemas differ only in their layout.
 fn same_meaning(one: &str, other: &str) -> bool {
-    use quorate::schema::{diff, spicedb::parse};
+    use quorate_core::schema::{diff, spicedb::parse};
     match (parse(one), parse(other)) {
         (Ok(one), Ok(other)) => diff(&one, &other).is_ok_and(|changes| changes.is_empty()),
         _ => false,

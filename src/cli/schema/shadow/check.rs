@@ -3,25 +3,25 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::consistency::{BatchConsistency, ConsistencyArgs};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::input_file;
+use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::text_file;
 use quorate_cli_data::permission::ContextArgs;
 use quorate_convert::ProofForm;
+use quorate_convert::from_json_text;
+use quorate_core::model::TupleKey;
+use quorate_validation as validation;
+use quorate_validation::text_format::file_kind::FileKind;
+use quorate_validation::text_format::line_reader::{Lines, Records as _};
+use quorate_validation::text_format::relationship_syntax::{object_to_wire, subject_to_wire};
+use quorate_wire::authzed::v1::CheckBulkPermissionsRequestItem;
+use quorate_wire::quorate::v1::CheckUnderSchemaRequest;
 
 use super::differences::print;
-use crate::api::from_json_text;
-use crate::connection::ConnectionArgs;
-use crate::consistency::{BatchConsistency, ConsistencyArgs};
-use crate::failure::{Exit, Failure};
-use crate::file_kind::FileKind;
-use crate::input_file;
-use crate::line_reader::{Lines, Records as _};
-use crate::model::TupleKey;
-use crate::output::{Output, note};
-use crate::relationship_syntax::{object_to_wire, subject_to_wire};
 use crate::shadow::other_schema;
-use crate::text_file;
-use crate::validation;
-use crate::wire::authzed::v1::CheckBulkPermissionsRequestItem;
-use crate::wire::quorate::v1::CheckUnderSchemaRequest;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -109,7 +109,7 @@ fn read(path: &Path, context: &ContextArgs) -> Result<Vec<(u64, CheckBulkPermiss
     match FileKind::from_text(&text) {
         Some(FileKind::Validation) => {
             let checks = validation::checks_of(&text).map_err(|problem| unusable(problem.in_words()))?;
-            let item = |(line, item): (usize, crate::engine::CheckItem)| {
+            let item = |(line, item): (usize, quorate_core::engine::CheckItem)| {
                 let own = from_json_text(&item.context.to_json_text()).filter(|context| !context.fields.is_empty());
                 let item = CheckBulkPermissionsRequestItem {
                     resource: Some(object_to_wire(&item.resource)),

@@ -1,21 +1,21 @@
 //! `quorate schema shadow differences`, and the format of a difference: the check, and both answers with their
 //! explanations.
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
 use quorate_cli_data::permission::{
     ProofTree, decision, decision_to_json, decision_to_text, proof_in, proof_to_json, proof_to_text,
 };
 use quorate_convert::ProofForm;
+use quorate_core::model::Decision;
+use quorate_validation::text_format::relationship_syntax::{wire_object_to_text, wire_subject_to_text};
+use quorate_wire::authzed::v1::CheckBulkPermissionsPair;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
+use quorate_wire::quorate::v1::{ListShadowDifferencesRequest, SchemaDifference, Would};
 use serde_json::{Value, json};
 
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::model::Decision;
-use crate::output::{Output, note};
-use crate::relationship_syntax::{wire_object_to_text, wire_subject_to_text};
 use crate::shadow::{NONE, ShadowNodes};
-use crate::wire::authzed::v1::CheckBulkPermissionsPair;
-use crate::wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
-use crate::wire::quorate::v1::{ListShadowDifferencesRequest, SchemaDifference, Would};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -31,7 +31,7 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         note(NONE);
         return Ok(Exit::Done);
     }
-    let list = |node: crate::connection::NodeClient| async move {
+    let list = |node: quorate_cli_common::connection::NodeClient| async move {
         let request = ProofForm::Typed.request(ListShadowDifferencesRequest {});
         node.schema_shadows().list_shadow_differences(request).await
     };

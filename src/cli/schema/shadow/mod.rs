@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures::future::join_all;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, NodeClient};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{note, print_answer, print_line};
+use quorate_core::model::{RolloutShare, SchemaVersionId};
+use quorate_wire::quorate::v1::other_schema::Schema;
+use quorate_wire::quorate::v1::{
+    GetShadowRequest, GetShadowResponse, OtherSchema, Shadow, StartShadowRequest, StopShadowRequest,
+};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 
-use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, NodeClient};
-use crate::failure::{Exit, Failure};
-use crate::output::{note, print_answer, print_line};
 use crate::schema_file;
-use crate::service::{RolloutShare, SchemaVersionId};
-use crate::wire::quorate::v1::other_schema::Schema;
-use crate::wire::quorate::v1::{
-    GetShadowRequest, GetShadowResponse, OtherSchema, Shadow, StartShadowRequest, StopShadowRequest,
-};
 
 mod check;
 mod differences;

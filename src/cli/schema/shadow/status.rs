@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, table};
+use quorate_wire::quorate::v1::{GetShadowRequest, GetShadowResponse, Shadow, Would};
 use serde_json::{Value, json};
 
 use super::differences::would_text;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::output::{Output, table};
 use crate::shadow::{NONE, ShadowNodes, to_json, to_text};
-use crate::wire::quorate::v1::{GetShadowRequest, GetShadowResponse, Shadow, Would};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -129,7 +129,7 @@ impl ShadowStatus {
 
 #[cfg(test)]
 mod tests {
-    use quorate::wire::quorate::v1::ShadowCount;
+    use quorate_wire::quorate::v1::ShadowCount;
 
     use super::*;
 

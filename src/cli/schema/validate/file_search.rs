@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::file_kind::VALIDATION_NAMES;
-use crate::text_file::{self, Disk};
-use crate::validation::{FILE_BYTES, OpenfgaFileKind, ValidationProblem, openfga_kind, with_imports};
+use quorate_cli_common::text_file::{self, Disk};
+use quorate_validation::text_format::file_kind::VALIDATION_NAMES;
+use quorate_validation::{FILE_BYTES, OpenfgaFileKind, ValidationProblem, openfga_kind, with_imports};
 
 /// The maximum number of entries in a folder, and the maximum depth of folders.
 const MAX_ENTRIES: usize = 100_000;

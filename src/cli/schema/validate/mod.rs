@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use file_search::files;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::text_file::{self, Disk};
+use quorate_io::wall_clock;
+use quorate_validation::{Counts, Environment, FILE_BYTES, JudgedInvariant, Report, ValidationProblem, validate};
 use serde_json::json;
 
-use crate::clock::wall_clock;
-use crate::failure::{Exit, Failure};
 use crate::large_stack;
-use crate::output::{Output, note};
-use crate::text_file::{self, Disk};
-use crate::validation::{Counts, Environment, FILE_BYTES, JudgedInvariant, Report, ValidationProblem, validate};
 
 mod file_search;
 

@@ -32,14 +32,14 @@ impl ReadLeaseRule {
     ];
 
     /// Whether the rule holds.
-    #[cfg(not(any(feature = "mutants", feature = "testing", test)))]
+    #[cfg(not(any(feature = "testing", test)))]
     #[must_use]
     pub const fn holds(self) -> bool {
         true
     }
 
     /// Whether the rule holds on this thread.
-    #[cfg(any(feature = "mutants", feature = "testing", test))]
+    #[cfg(any(feature = "testing", test))]
     #[must_use]
     pub fn holds(self) -> bool {
         DROPPED.get() != Some(self)
@@ -55,12 +55,12 @@ impl ReadLeaseRule {
     }
 }
 
-#[cfg(any(feature = "mutants", feature = "testing", test))]
+#[cfg(any(feature = "testing", test))]
 thread_local! {
-    /// The rule that this thread drops: at first, in a build with mutants, the one named by `QUORATE_MUTANT`.
+    /// The rule that this thread drops: at first, the one named by `QUORATE_MUTANT`.
     static DROPPED: std::cell::Cell<Option<ReadLeaseRule>> = {
-        let mutant = std::env::var("QUORATE_MUTANT").ok().filter(|_| cfg!(feature = "mutants"));
-        let dropped = ReadLeaseRule::ALL.into_iter().find(|(_, name)| mutant.as_deref() == Some(*name));
+        let mutant = crate::mutant::chosen();
+        let dropped = ReadLeaseRule::ALL.into_iter().find(|(_, name)| mutant == Some(*name));
         std::cell::Cell::new(dropped.map(|(rule, _)| rule))
     };
 }

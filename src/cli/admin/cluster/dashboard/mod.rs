@@ -14,6 +14,10 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream, select};
 use poller::ClusterPoller;
+use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::end_without_reader;
+use quorate_cli_common::output::Output;
 use rates::{ClusterRates, RateTracker};
 use rendering::{Line, picture};
 use serde_json::json;
@@ -23,10 +27,6 @@ use tokio::time::MissedTickBehavior;
 
 use super::json::to_json;
 use super::overview::ClusterOverview;
-use crate::connection::ConnectionArgs;
-use crate::failure::{Exit, Failure};
-use crate::interrupt::end_without_reader;
-use crate::output::Output;
 
 pub(super) async fn run(connection: &ConnectionArgs, interval: Duration) -> Result<Exit, Failure> {
     let mut inputs = signals()?;

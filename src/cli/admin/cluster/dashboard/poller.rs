@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::failure::Failure;
+use quorate_wire::quorate::v1::StatusResponse;
+use quorate_wire::quorate::v1::status_response::State;
 
 use crate::cluster::overview::ClusterOverview;
 use crate::cluster::status::ask;
-use crate::connection::{Connection, ConnectionArgs};
-use crate::failure::Failure;
-use crate::wire::quorate::v1::StatusResponse;
-use crate::wire::quorate::v1::status_response::State;
 
 /// The answers, with the address of each node.
 type NodeAnswers = Vec<(String, StatusResponse)>;

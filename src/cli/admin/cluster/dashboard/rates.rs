@@ -100,7 +100,7 @@ fn per_second(before: Option<u64>, now: Option<u64>, seconds: f64) -> Option<f64
 mod tests {
     use std::time::Duration;
 
-    use quorate::wire::quorate::v1::{Member, StatusResponse};
+    use quorate_wire::quorate::v1::{Member, StatusResponse};
 
     use super::*;
     use crate::cluster::json::to_json;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use quorate::api::ProblemKind;
+use quorate_wire::quorate::v1::status_response::State;
+use quorate_wire::quorate::v1::{Member, StatusResponse};
+
 use super::rates::{ClusterRates, NodeRates};
-use crate::api::ProblemKind;
 use crate::cluster::lease_holders::LeaseHolders;
 use crate::cluster::overview::{ClusterOverview, problem_text, short_hash, state_name};
 use crate::cluster::problems::problems;
-use crate::wire::quorate::v1::status_response::State;
-use crate::wire::quorate::v1::{Member, StatusResponse};
 
 /// The meaning of a piece of text, which decides its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +35,7 @@ impl Span {
         let text: String = text.into();
         Self {
             tone,
-            text: text.chars().map(|c| if crate::text_encoding::is_unprintable(c) { ' ' } else { c }).collect(),
+            text: text.chars().map(|c| if quorate_core::text_encoding::is_unprintable(c) { ' ' } else { c }).collect(),
         }
     }
 }

@@ -14,11 +14,11 @@ use crossterm::terminal::{
 };
 use crossterm::{cursor, execute, queue};
 use futures::stream::{BoxStream, StreamExt as _};
+use quorate_cli_common::failure::Failure;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::rendering::{Line, Span, Tone};
-use crate::failure::Failure;
 
 /// The longest time that the thread for keys may outlive the screen.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);

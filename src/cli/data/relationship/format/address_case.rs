@@ -1,11 +1,12 @@
 //! E-mail addresses with capitals in a file. Applications ask about addresses in lower case, so a ban of
 //! `Bob@Example.com` would ban nobody.
 
+use quorate_cli_common::output::note;
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{ObjectId, Tuple};
+use quorate_validation::text_format::line_reader::{LineError, Records};
+
 use super::RelationshipRecords;
-use crate::caveat::ValueType;
-use crate::line_reader::{LineError, Records};
-use crate::model::{ObjectId, Tuple};
-use crate::output::note;
 
 /// What to do with an id that has an `@` and capitals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

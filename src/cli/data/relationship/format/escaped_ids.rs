@@ -1,9 +1,10 @@
 //! `quorate relationship import --escape`: ids are escaped as a connector's `|escape` does it.
 
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{NameError, ObjectId, Tuple, escape_id};
+use quorate_validation::text_format::line_reader::{LineError, Records};
+
 use super::RelationshipRecords;
-use crate::caveat::ValueType;
-use crate::line_reader::{LineError, Records};
-use crate::model::{NameError, ObjectId, Tuple, escape_id};
 
 /// The relationships of a file, with escaped ids. Wildcards and the values of attributes stay as they are.
 pub(in crate::relationship) struct EscapedIds(pub(in crate::relationship) RelationshipRecords);

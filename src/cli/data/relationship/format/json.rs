@@ -7,12 +7,11 @@
 
 use std::io::{BufRead, ErrorKind};
 
+use quorate_core::model::Tuple;
+use quorate_validation::text_format::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
+use quorate_validation::text_format::line_reader::{LONGEST_LINE, LineError, Records};
+use quorate_validation::text_format::relationship_syntax::parse_tuple;
 use serde_json::Value;
-
-use crate::line_reader::{LONGEST_LINE, LineError, Records};
-use crate::model::Tuple;
-use crate::relationship_syntax::parse_tuple;
-use crate::text_format::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
 
 /// The members of an object that hold relationships in an array.
 const LISTS: [&str; 2] = ["\"relationships\"", "\"tuples\""];

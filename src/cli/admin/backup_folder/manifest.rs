@@ -1,11 +1,10 @@
 //! The manifest of a backup: a line with its checksum, then JSON. Pure, and safe for any input.
 
-use quorate::consistency::Zookie;
+use quorate::raft::BackupInfo;
 use quorate::store::FileEntry;
+use quorate_convert::Zookie;
+use quorate_core::model::{Revision, StoreId};
 use serde::{Deserialize, Serialize};
-
-use crate::model::{Revision, StoreId};
-use crate::raft::BackupInfo;
 
 /// The start of the first line. The number is the version of the format.
 const HEADER: &str = "quorate backup 1 blake3 ";

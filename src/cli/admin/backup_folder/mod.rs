@@ -5,5 +5,5 @@ pub mod object;
 mod open;
 pub mod repository;
 
-pub use open::{BackupChoice, OpenBackup, TemporaryFolder};
+pub use open::{TemporaryFolder, open_backup};
 pub use repository::{Access, Repository};

@@ -5,9 +5,8 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate::store::FileEntry;
-
-use crate::failure::Failure;
-use crate::file_permissions;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::file_permissions;
 
 /// The number of bytes that are read at a time.
 const PIECE_BYTES: usize = 1 << 20;

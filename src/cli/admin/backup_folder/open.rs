@@ -5,28 +5,20 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
-use quorate::consistency::Zookie;
+use futures::future::LocalBoxFuture;
+use quorate::node::BackupServer;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::note;
+use quorate_cli_common::past::{BackupChoice, ServedBackup};
+use quorate_convert::Zookie;
+use quorate_core::model::TimestampMs;
 
 use super::manifest::Manifest;
 use super::object::failed;
 use super::{Access, Repository};
-use crate::connection::ConnectionArgs;
-use crate::failure::Failure;
-use crate::model::TimestampMs;
-use crate::node::BackupServer;
-use crate::output::note;
-
-/// What a backup must contain.
-#[derive(Debug, Clone, Copy)]
-pub enum BackupChoice<'a> {
-    /// The state at this time.
-    Time(TimestampMs),
-    /// The state of this zookie.
-    Zookie(&'a str),
-}
 
 /// A backup that answers as long as this lives.
-pub struct OpenBackup {
+struct OpenBackup {
     server: BackupServer,
     files: TemporaryFolder,
     /// Keeps others from removing the backup.
@@ -82,7 +74,7 @@ fn first_after(manifests: Vec<Manifest>, choice: BackupChoice<'_>) -> Result<Opt
 
 impl OpenBackup {
     /// Opens the first backup in `folder` that was taken after the state, and says which one it is.
-    pub async fn open(folder: &Path, choice: BackupChoice<'_>) -> Result<Self, Failure> {
+    async fn open(folder: &Path, choice: BackupChoice<'_>) -> Result<Self, Failure> {
         let repository = Repository::open(folder, Access::Shared)?;
         let mut manifests = repository.manifests()?;
         // The time of a stale backup says nothing about its state.
@@ -105,9 +97,19 @@ impl OpenBackup {
         }
         Ok(Self { server, files, _repository: repository })
     }
+}
 
-    /// The same flags, with this backup in place of the cluster.
-    pub fn connect(&self, connection: &ConnectionArgs) -> ConnectionArgs {
-        connection.redirected(self.server.address.to_string(), self.server.key.clone())
-    }
+/// Serves the first backup in `folder` that was taken after the state.
+pub fn open_backup<'a>(
+    folder: &'a Path,
+    choice: BackupChoice<'a>,
+) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>> {
+    Box::pin(async move {
+        let backup = OpenBackup::open(folder, choice).await?;
+        Ok(ServedBackup {
+            endpoint: backup.server.address.to_string(),
+            key: backup.server.key.clone(),
+            _server: Box::new(backup),
+        })
+    })
 }

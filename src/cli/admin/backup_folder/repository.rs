@@ -20,12 +20,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use quorate::store::{FileEntry, verify_table};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::file_permissions;
 use quorate_io::atomic_file::{self, Durability};
 
 use super::manifest::{self, Manifest};
 use super::object::{IncomingFile, failed, read_checked, sync_folder};
-use crate::failure::Failure;
-use crate::file_permissions;
 
 const MARKER: &str = "quorate-backups";
 const MARKER_TEXT: &str = "backups of quorate, format 1\n";
@@ -362,8 +362,8 @@ fn remove(path: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::Revision;
     use quorate::raft::BackupInfo;
+    use quorate_core::model::Revision;
 
     use super::*;
 
