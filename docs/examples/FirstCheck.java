@@ -22,10 +22,21 @@ import com.authzed.api.v1.WriteRelationshipsRequest;
 import com.authzed.api.v1.WriteSchemaRequest;
 import com.authzed.api.v1.ZedToken;
 import com.authzed.grpcutil.BearerToken;
+import io.grpc.EquivalentAddressGroup;
 import io.grpc.ManagedChannel;
 import io.grpc.ManagedChannelBuilder;
+import io.grpc.Metadata;
+import io.grpc.NameResolver;
+import io.grpc.NameResolverProvider;
+import io.grpc.NameResolverRegistry;
+import io.grpc.stub.MetadataUtils;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.TimeUnit;
 
 public class FirstCheck {
     static final String SCHEMA = """
@@ -39,6 +50,37 @@ public class FirstCheck {
     static final ObjectReference REPORT = object("report", "q1");
     static final SubjectReference ADA = SubjectReference.newBuilder().setObject(object("person", "ada")).build();
 
+    /** gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails. */
+    static final Map<String, ?> FAILOVER = Map.of(
+            "loadBalancingConfig", List.of(Map.of("round_robin", Map.of())),
+            "methodConfig", List.of(Map.of("name", List.of(Map.of()), "retryPolicy", Map.of(
+                    "maxAttempts", 5.0, "initialBackoff", "0.2s", "maxBackoff", "2s", "backoffMultiplier", 2.0,
+                    "retryableStatusCodes", List.of("UNAVAILABLE", "DEADLINE_EXCEEDED")))));
+
+    /** Resolves the target `nodes:///HOST:PORT,HOST:PORT`. One DNS name for all nodes needs no such class. */
+    static class NodeList extends NameResolverProvider {
+        @Override protected boolean isAvailable() { return true; }
+        @Override protected int priority() { return 0; }
+        @Override public String getDefaultScheme() { return "nodes"; }
+
+        @Override
+        public NameResolver newNameResolver(URI target, NameResolver.Args args) {
+            var nodes = Arrays.stream(target.getPath().substring(1).split(","))
+                    .map(endpoint -> URI.create("//" + endpoint))
+                    .map(node -> new EquivalentAddressGroup(new InetSocketAddress(node.getHost(), node.getPort())))
+                    .toList();
+            return new NameResolver() {
+                @Override public String getServiceAuthority() { return "quorate"; }
+                @Override public void shutdown() {}
+
+                @Override
+                public void start(Listener2 listener) {
+                    listener.onResult(ResolutionResult.newBuilder().setAddresses(nodes).build());
+                }
+            };
+        }
+    }
+
     static ObjectReference object(String type, String id) {
         return ObjectReference.newBuilder().setObjectType(type).setObjectId(id).build();
     }
@@ -50,7 +92,12 @@ public class FirstCheck {
                 Relationship.newBuilder().setResource(REPORT).setRelation("reader").setSubject(ADA).build();
         RelationshipUpdate update =
                 RelationshipUpdate.newBuilder().setOperation(operation).setRelationship(relationship).build();
-        return permissions.writeRelationships(WriteRelationshipsRequest.newBuilder().addUpdates(update).build()).getWrittenAt();
+        // With an idempotency key, the write takes effect once, however often gRPC sends it.
+        Metadata once = new Metadata();
+        once.put(Metadata.Key.of("quorate-idempotency-key", Metadata.ASCII_STRING_MARSHALLER), UUID.randomUUID().toString());
+        return permissions.withInterceptors(MetadataUtils.newAttachHeadersInterceptor(once))
+                .writeRelationships(WriteRelationshipsRequest.newBuilder().addUpdates(update).build())
+                .getWrittenAt();
     }
 
     /** Whether ada may read the report, in a state that has at least what the zookie saw. */
@@ -79,14 +126,19 @@ public class FirstCheck {
 
     public static void main(String[] arguments) {
         Map<String, String> settings = System.getenv();
-        String endpoint = settings.getOrDefault("QUORATE_ENDPOINTS", "127.0.0.1:50051").split(",")[0];
+        String endpoints = settings.getOrDefault("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
         BearerToken key = new BearerToken(settings.getOrDefault("QUORATE_KEY", "quorate-dev"));
-        ManagedChannel channel = ManagedChannelBuilder.forTarget(endpoint).usePlaintext().build();
+        NameResolverRegistry.getDefaultRegistry().register(new NodeList());
+        ManagedChannel channel = ManagedChannelBuilder.forTarget("nodes:///" + endpoints)
+                .defaultServiceConfig(FAILOVER).enableRetry().usePlaintext().build();
         try {
             SchemaServiceGrpc.newBlockingStub(channel)
                     .withCallCredentials(key)
+                    .withDeadlineAfter(30, TimeUnit.SECONDS)
                     .writeSchema(WriteSchemaRequest.newBuilder().setSchema(SCHEMA).build());
-            var permissions = PermissionsServiceGrpc.newBlockingStub(channel).withCallCredentials(key);
+            var permissions = PermissionsServiceGrpc.newBlockingStub(channel)
+                    .withCallCredentials(key)
+                    .withDeadlineAfter(30, TimeUnit.SECONDS); // for all calls below together
             boolean granted = mayRead(permissions, change(permissions, RelationshipUpdate.Operation.OPERATION_TOUCH));
             String listed = String.join(",", readable(permissions, List.of("q0", "q1", "q2"), ADA));
             boolean revoked = mayRead(permissions, change(permissions, RelationshipUpdate.Operation.OPERATION_DELETE));

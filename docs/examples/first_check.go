@@ -1,14 +1,15 @@
 // Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Go.
 //
-//	go mod init example && go get github.com/authzed/authzed-go@latest && go mod tidy
+//	go mod init example && go get github.com/authzed/authzed-go@latest
 //	quorate dev --no-example &
-//	go run first_check.go
+//	go run -mod=mod first_check.go
 //
 // Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log"
 	"os"
@@ -20,6 +21,9 @@ import (
 	"github.com/authzed/grpcutil"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 )
 
 const schema = `
@@ -30,6 +34,14 @@ definition report {
     permission read = reader
 }
 `
+
+// gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails.
+const failover = `{
+  "loadBalancingConfig": [{"round_robin": {}}],
+  "methodConfig": [{"name": [{}], "retryPolicy": {
+    "maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
+    "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}}]
+}`
 
 var (
 	report = &v1.ObjectReference{ObjectType: "report", ObjectId: "q1"}
@@ -43,10 +55,24 @@ func setting(name, otherwise string) string {
 	return otherwise
 }
 
+// connect returns a client for all the nodes.
+func connect(endpoints []string, key string) (*authzed.Client, error) {
+	var state resolver.State
+	for _, endpoint := range endpoints {
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: endpoint})
+	}
+	nodes := manual.NewBuilderWithScheme("quorate")
+	nodes.InitialState(state)
+	return authzed.NewClient("quorate:///nodes", grpc.WithResolvers(nodes), grpc.WithDefaultServiceConfig(failover),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpcutil.WithInsecureBearerToken(key))
+}
+
 // change makes the change, and returns its zookie.
 func change(ctx context.Context, client *authzed.Client, operation v1.RelationshipUpdate_Operation) (*v1.ZedToken, error) {
 	relationship := &v1.Relationship{Resource: report, Relation: "reader", Subject: ada}
 	update := &v1.RelationshipUpdate{Operation: operation, Relationship: relationship}
+	// With an idempotency key, the write takes effect once, however often gRPC sends it.
+	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-idempotency-key", rand.Text())
 	answer, err := client.WriteRelationships(ctx, &v1.WriteRelationshipsRequest{Updates: []*v1.RelationshipUpdate{update}})
 	return answer.GetWrittenAt(), err
 }
@@ -81,12 +107,8 @@ func readable(ctx context.Context, client *authzed.Client, ids []string, subject
 func run() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	endpoint := strings.Split(setting("QUORATE_ENDPOINTS", "127.0.0.1:50051"), ",")[0]
-	client, err := authzed.NewClient(
-		endpoint,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpcutil.WithInsecureBearerToken(setting("QUORATE_KEY", "quorate-dev")),
-	)
+	endpoints := setting("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
+	client, err := connect(strings.Split(endpoints, ","), setting("QUORATE_KEY", "quorate-dev"))
 	if err != nil {
 		return err
 	}

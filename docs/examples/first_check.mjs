@@ -1,14 +1,16 @@
 // Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Node.
 //
-//     npm install @authzed/authzed-node
+//     npm install @authzed/authzed-node @grpc/grpc-js
 //     quorate dev --no-example &
 //     node first_check.mjs
 //
 // Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 
+import { randomUUID } from 'node:crypto';
 import { v1 } from '@authzed/authzed-node';
+import { Metadata } from '@grpc/grpc-js';
 
-const endpoint = (process.env.QUORATE_ENDPOINTS ?? '127.0.0.1:50051').split(',')[0];
+const endpoints = process.env.QUORATE_ENDPOINTS ?? '127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053';
 const key = process.env.QUORATE_KEY ?? 'quorate-dev';
 
 const schema = `
@@ -20,9 +22,18 @@ definition report {
 }
 `;
 
-// Without TLS, this client sends a key to `localhost` only, by name.
-const address = endpoint.replace('127.0.0.1', 'localhost');
-const client = v1.NewClient(key, address, v1.ClientSecurity.INSECURE_LOCALHOST_ALLOWED).promises;
+// gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails.
+const failover = `{
+  "loadBalancingConfig": [{"round_robin": {}}],
+  "methodConfig": [{"name": [{}], "retryPolicy": {
+    "maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
+    "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}}]
+}`;
+
+const client = v1.NewClient(key, `ipv4:${endpoints}`, v1.ClientSecurity.INSECURE_PLAINTEXT_CREDENTIALS, undefined, {
+  'grpc.service_config': failover,
+}).promises;
+const soon = () => ({ deadline: Date.now() + 10_000 });
 const resource = v1.ObjectReference.create({ objectType: 'report', objectId: 'q1' });
 const subject = v1.SubjectReference.create({
   object: v1.ObjectReference.create({ objectType: 'person', objectId: 'ada' }),
@@ -32,7 +43,10 @@ const subject = v1.SubjectReference.create({
 async function change(operation) {
   const relationship = v1.Relationship.create({ resource, relation: 'reader', subject });
   const updates = [v1.RelationshipUpdate.create({ operation, relationship })];
-  const answer = await client.writeRelationships(v1.WriteRelationshipsRequest.create({ updates }));
+  // With an idempotency key, the write takes effect once, however often gRPC sends it.
+  const once = new Metadata();
+  once.set('quorate-idempotency-key', randomUUID());
+  const answer = await client.writeRelationships(v1.WriteRelationshipsRequest.create({ updates }), once, soon());
   return answer.writtenAt;
 }
 
@@ -42,19 +56,19 @@ async function mayRead(zookie) {
     requirement: { oneofKind: 'atLeastAsFresh', atLeastAsFresh: zookie },
   });
   const request = v1.CheckPermissionRequest.create({ resource, permission: 'read', subject, consistency });
-  const answer = await client.checkPermission(request);
+  const answer = await client.checkPermission(request, soon());
   return answer.permissionship === v1.CheckPermissionResponse_Permissionship.HAS_PERMISSION;
 }
 
 // Those of the reports that the subject may read, by one call.
 async function readable(ids, subject) {
   const items = ids.map((objectId) => ({ resource: { objectType: 'report', objectId }, permission: 'read', subject }));
-  const { pairs } = await client.checkBulkPermissions(v1.CheckBulkPermissionsRequest.create({ items }));
+  const { pairs } = await client.checkBulkPermissions(v1.CheckBulkPermissionsRequest.create({ items }), soon());
   const allowed = v1.CheckPermissionResponse_Permissionship.HAS_PERMISSION;
   return ids.filter((_, at) => pairs[at].response.item?.permissionship === allowed);
 }
 
-await client.writeSchema(v1.WriteSchemaRequest.create({ schema }));
+await client.writeSchema(v1.WriteSchemaRequest.create({ schema }), soon());
 const granted = await mayRead(await change(v1.RelationshipUpdate_Operation.TOUCH));
 const listed = await readable(Array.from({ length: 50 }, (_, number) => `q${number}`), subject);
 const revoked = await mayRead(await change(v1.RelationshipUpdate_Operation.DELETE));

@@ -8,6 +8,7 @@ Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. T
 """
 
 import os
+import uuid
 
 from authzed.api.v1 import (
     CheckBulkPermissionsRequest,
@@ -39,8 +40,15 @@ definition report {
 }
 """
 
-# All nodes in one target: the client goes on when one of them fails.
-client = SyncClient(f"ipv4:{ENDPOINTS}", insecure_bearer_token_credentials(KEY))
+# gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails.
+FAILOVER = """{
+  "loadBalancingConfig": [{"round_robin": {}}],
+  "methodConfig": [{"name": [{}], "retryPolicy": {
+    "maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
+    "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}}]
+}"""
+
+client = SyncClient(f"ipv4:{ENDPOINTS}", insecure_bearer_token_credentials(KEY), [("grpc.service_config", FAILOVER)])
 report = ObjectReference(object_type="report", object_id="q1")
 ada = SubjectReference(object=ObjectReference(object_type="person", object_id="ada"))
 
@@ -49,7 +57,9 @@ def change(operation):
     """Makes the change, and returns its zookie."""
     relationship = Relationship(resource=report, relation="reader", subject=ada)
     update = RelationshipUpdate(operation=operation, relationship=relationship)
-    return client.WriteRelationships(WriteRelationshipsRequest(updates=[update]), timeout=5).written_at
+    # With an idempotency key, the write takes effect once, however often gRPC sends it.
+    once = [("quorate-idempotency-key", str(uuid.uuid4()))]
+    return client.WriteRelationships(WriteRelationshipsRequest(updates=[update]), metadata=once, timeout=5).written_at
 
 
 def may_read(zookie):

@@ -1,0 +1,83 @@
+"""All that the application says to Quorate. Objects are written `type:id`."""
+
+import json
+import uuid
+from collections.abc import Sequence
+
+from authzed.api import v1
+from authzed.api.v1.permission_service_pb2 import LOOKUP_PERMISSIONSHIP_HAS_PERMISSION
+from grpcutil import insecure_bearer_token_credentials
+
+# gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails.
+RETRY = {"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
+         "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}
+FAILOVER = {"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [{"name": [{}], "retryPolicy": RETRY}]}
+# An awaited write waits 10.5 seconds for a node that is down.
+TIMEOUT_SECONDS = 20
+
+Relationship = tuple[str, str, str]  # resource, relation, subject
+
+
+def reference(name: str) -> v1.ObjectReference:
+    object_type, object_id = name.split(":")
+    return v1.ObjectReference(object_type=object_type, object_id=object_id)
+
+
+def subject(name: str) -> v1.SubjectReference:
+    return v1.SubjectReference(object=reference(name))
+
+
+def update(operation: str, resource: str, relation: str, holder: str) -> v1.RelationshipUpdate:
+    relationship = v1.Relationship(resource=reference(resource), relation=relation, subject=subject(holder))
+    return v1.RelationshipUpdate(operation=operation, relationship=relationship)
+
+
+def all_of(resource: str) -> v1.RelationshipFilter:
+    resource_type, resource_id = resource.split(":")
+    return v1.RelationshipFilter(resource_type=resource_type, optional_resource_id=resource_id)
+
+
+class Permissions:
+    def __init__(self, endpoints: str, key: str, store: str) -> None:
+        options = [("grpc.service_config", json.dumps(FAILOVER))]
+        self.client = v1.SyncClient(f"ipv4:{endpoints}", insecure_bearer_token_credentials(key), options)
+        self.store = [("quorate-store", store)]
+
+    def once(self) -> list[tuple[str, str]]:
+        """Metadata for one write, which takes effect once however often gRPC sends it."""
+        return [*self.store, ("quorate-idempotency-key", str(uuid.uuid4()))]
+
+    def allows(self, user: str, permission: str, resource: str, zookie: str | None = None) -> bool:
+        """Answers from a state that is at least as new as the zookie, or else from the newest state."""
+        fresh = v1.Consistency(at_least_as_fresh=v1.ZedToken(token=zookie)) if zookie else v1.Consistency(fully_consistent=True)
+        request = v1.CheckPermissionRequest(
+            resource=reference(resource), permission=permission, subject=subject(f"user:{user}"), consistency=fresh)
+        answer = self.client.CheckPermission(request, metadata=self.store, timeout=TIMEOUT_SECONDS)
+        return answer.permissionship == v1.CheckPermissionResponse.PERMISSIONSHIP_HAS_PERMISSION
+
+    def visible_notes(self, user: str, size: int, cursor: str | None) -> tuple[list[str], str | None]:
+        """One page of ids, and the cursor of the next page if there may be one."""
+        request = v1.LookupResourcesRequest(
+            resource_object_type="note", permission="view", subject=subject(f"user:{user}"), optional_limit=size,
+            optional_cursor=v1.Cursor(token=cursor) if cursor else None, consistency=v1.Consistency(fully_consistent=True))
+        found = list(self.client.LookupResources(request, metadata=self.store, timeout=TIMEOUT_SECONDS))
+        ids = [one.resource_object_id for one in found if one.permissionship == LOOKUP_PERMISSIONSHIP_HAS_PERMISSION]
+        return ids, found[-1].after_result_cursor.token if len(found) == size else None
+
+    def grant(self, relationships: Sequence[Relationship], if_new: str | None = None) -> str:
+        """Writes all relationships or none, and returns the zookie. Fails if the object `if_new` already has a relationship."""
+        request = v1.WriteRelationshipsRequest(updates=[update("OPERATION_TOUCH", *one) for one in relationships])
+        if if_new:
+            request.optional_preconditions.add(operation="OPERATION_MUST_NOT_MATCH", filter=all_of(if_new))
+        return self.client.WriteRelationships(request, metadata=self.once(), timeout=TIMEOUT_SECONDS).written_at.token
+
+    def revoke(self, relationships: Sequence[Relationship]) -> bool:
+        """Deletes the relationships, and waits. True if no node or edge can allow anything by them any more."""
+        request = v1.WriteRelationshipsRequest(updates=[update("OPERATION_DELETE", *one) for one in relationships])
+        metadata = [*self.once(), ("quorate-await", "enforced")]
+        _, call = self.client.WriteRelationships.with_call(request, metadata=metadata, timeout=TIMEOUT_SECONDS)
+        return ("quorate-enforced", "true") in call.initial_metadata()
+
+    def forget(self, resource: str) -> None:
+        request = v1.DeleteRelationshipsRequest(relationship_filter=all_of(resource))
+        self.client.DeleteRelationships(request, metadata=self.once(), timeout=TIMEOUT_SECONDS)
