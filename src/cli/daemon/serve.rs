@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate::config::{LogFormat, NodeOverrides};
+use quorate::config::{ConfigError, LogFormat, NodeOverrides};
 use quorate::node;
 use quorate::node::Shutdown;
 use quorate::raft::DiskFault;
@@ -48,15 +48,16 @@ impl std::fmt::Debug for ServeArgs {
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
-    let file = args.config.as_deref().map(NodeOverrides::from_file).transpose()?.unwrap_or_default();
+    let usage = |error: ConfigError| Failure::usage(error.to_string());
+    let file = args.config.as_deref().map(NodeOverrides::from_file).transpose().map_err(usage)?.unwrap_or_default();
     let overrides = args.node.over(file);
     if args.print_config {
         // Print the configuration before validating it: whoever has to correct it needs to see it.
         print_line(overrides.clone().with_defaults().to_toml().trim_end())?;
-        overrides.resolve().map_err(|error| Failure::usage(error.to_string()))?;
+        overrides.resolve().map_err(usage)?;
         return Ok(Exit::Done);
     }
-    let config = overrides.resolve().map_err(|error| Failure::usage(error.to_string()))?;
+    let config = overrides.resolve().map_err(usage)?;
     let format = match config.log.format {
         LogFormat::Text => telemetry::LineFormat::Text,
         LogFormat::Json => telemetry::LineFormat::Json,

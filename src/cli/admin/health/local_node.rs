@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
-use quorate::config::{NodeConfig, NodeOverrides, variable};
+use quorate::config::{ConfigError, NodeConfig, NodeOverrides, variable};
 use quorate::security::TlsFiles;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_core::text_encoding;
@@ -28,8 +28,9 @@ const CONFIG: &str = "QUORATE_CONFIG";
 /// Asks the node that runs with the configuration in `file`, or by default in the one that the environment names.
 pub(super) async fn ask(file: Option<&Path>) -> Result<HealthCheckResponse, Failure> {
     let file = file.map(Path::to_owned).or_else(|| variable(CONFIG).map(PathBuf::from));
-    let lower = file.as_deref().map(NodeOverrides::from_file).transpose()?.unwrap_or_default();
-    let config = NodeOverrides::from_environment()?.over(lower).with_defaults();
+    let usage = |error: ConfigError| Failure::usage(error.to_string());
+    let lower = file.as_deref().map(NodeOverrides::from_file).transpose().map_err(usage)?.unwrap_or_default();
+    let config = NodeOverrides::from_environment().map_err(usage)?.over(lower).with_defaults();
     let channel = connect(&config).await?;
     answered(HealthClient::new(channel).check(HealthCheckRequest::default()).await)
 }
