@@ -98,7 +98,9 @@ fn generate(seed: u64, operations_each: usize, has_local_reads: bool) -> Record 
         for _ in 0..operations_each {
             let start = now + random.random_range(1..8 * MS);
             let at = start + random.random_range(1..3 * MS);
-            let end = at + random.random_range(1..3 * MS);
+            // With local reads, an answer may wait for distant holders.
+            let waits = has_local_reads && random.random_ratio(1, 4);
+            let end = at + random.random_range(if waits { 10 * MS..30 * MS } else { 1..3 * MS });
             slots.push(Slot { index: 0, process, start, at, end });
             now = end;
         }

@@ -29,8 +29,8 @@ mod trail;
 mod tuples;
 
 pub(super) use applied_state::AppliedState;
-pub use applier::{log_time, stored_revision};
 pub(super) use applier::{Applier, Apply, ApplyError};
+pub use applier::{log_time, stored_revision};
 pub use cluster_settings::ClusterSettings;
 pub use enforcement_points::{PointRecord, PointTable};
 pub use floors::FloorTable;
