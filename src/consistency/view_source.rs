@@ -37,8 +37,14 @@ pub trait ViewSource: Send + Sync {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Arc<dyn ReadView>, Error>>;
 
-    /// A fully consistent view that may rest on this node's read lease, and need not be stable yet.
-    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+    /// A fully consistent view that may rest on this node's read lease, and need not be stable yet. It includes `seen`, if that
+    /// is committed.
+    fn local_view(
+        &self,
+        store: StoreId,
+        _seen: Revision,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<LocalView, Error>> {
         self.view(store, Requirement::FullyConsistent, deadline).map_ok(LocalView::Stable).boxed()
     }
 

@@ -190,9 +190,9 @@ impl ReplicaViews {
     }
 
     /// The revision of a linearizable read of a client. A lease says nothing about the age of the state: awaited writes count
-    /// that from the node's read indexes.
-    async fn local_revision(&self, deadline: Instant) -> Result<Revision, Error> {
-        if let Some(applied) = self.read_leases.local_revision() {
+    /// that from the node's read indexes. Nor does it cover an entry that is not stable yet, which the client may have `seen`.
+    async fn local_revision(&self, seen: Revision, deadline: Instant) -> Result<Revision, Error> {
+        if let Some(applied) = self.read_leases.local_revision().filter(|applied| *applied >= seen) {
             METRICS.local_reads.by_lease.inc();
             return Ok(applied);
         }
@@ -289,11 +289,11 @@ impl ViewSource for ReplicaViews {
         .boxed()
     }
 
-    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+    fn local_view(&self, store: StoreId, seen: Revision, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
         async move {
             self.is_member()?;
             let begin = Instant::now();
-            let found = self.local_revision(deadline).await;
+            let found = self.local_revision(seen, deadline).await;
             let view = self.view_at(store, Requirement::FullyConsistent, begin, found)?;
             Ok(if self.is_stable(view.revision()) {
                 LocalView::Stable(view)

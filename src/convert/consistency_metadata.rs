@@ -5,7 +5,7 @@
 use quorate_core::model::{Error, ErrorCode};
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use crate::{Zookie, ZookieError, to_status};
@@ -22,13 +22,66 @@ pub fn asks_for_full_consistency(metadata: &MetadataMap) -> Result<bool, Error> 
     }
 }
 
+/// What metadata demand that the consistency of a message cannot say beside its own demand. It matters only with local reads:
+/// a holder of a read lease may lack a write that is not acknowledged yet, and a weaker read can return the zookie of that.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ExtraFreshness {
+    /// A fully consistent answer must also be at least as fresh as this.
+    pub zookie: Option<Zookie>,
+    /// An exact state must be one that every later fully consistent read includes.
+    pub is_full: bool,
+}
+
+impl ExtraFreshness {
+    /// Reads the metadata of a request. What is malformed is refused elsewhere, or means full consistency.
+    #[must_use]
+    pub fn from_metadata(metadata: &MetadataMap) -> Self {
+        let is_full = asks_for_full_consistency(metadata).unwrap_or(false);
+        let tokens = metadata.get_all(ZOOKIE).iter().filter_map(|value| value.to_str().ok());
+        tokens.fold(Self { zookie: None, is_full }, Self::with_token)
+    }
+
+    /// The same, and at least as fresh as `token`. Of two zookies the higher index stays, of whichever cluster: a node that
+    /// lacks that index asks the leader, which satisfies any zookie.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> Self {
+        let zookies = self.zookie.into_iter().chain(Zookie::decode(token).ok());
+        Self { zookie: zookies.max_by_key(|zookie| zookie.revision), ..self }
+    }
+
+    /// The same, and at least as fresh as `consistency` asks for, before that is replaced by full consistency.
+    #[must_use]
+    pub fn with_consistency(self, consistency: Option<&Consistency>) -> Self {
+        match consistency.and_then(|consistency| consistency.requirement.as_ref()) {
+            Some(Requirement::AtLeastAsFresh(token)) => self.with_token(&token.token),
+            Some(
+                Requirement::MinimizeLatency(_) | Requirement::FullyConsistent(_) | Requirement::AtExactSnapshot(_),
+            )
+            | None => self,
+        }
+    }
+
+    /// Writes it into the metadata of a request. Nodes that ignore these names have no local reads.
+    pub fn add_to(self, metadata: &mut MetadataMap) {
+        if let Some(zookie) = self.zookie {
+            metadata.insert(ZOOKIE, zookie.encode().parse().expect("a zookie is plain text"));
+        }
+        if self.is_full {
+            metadata.insert(CONSISTENCY, MetadataValue::from_static("full"));
+        }
+    }
+}
+
 /// The request with what its metadata asks for in the consistency of its message, which is its `field`.
 pub fn with_metadata_consistency<T>(
     mut request: Request<T>,
     field: fn(&mut T) -> &mut Option<Consistency>,
 ) -> Result<Request<T>, Status> {
     if let Some(asked) = from_metadata(request.metadata()).map_err(to_status)? {
+        let extra =
+            ExtraFreshness::from_metadata(request.metadata()).with_consistency(field(request.get_mut()).as_ref());
         strengthen(field(request.get_mut()), asked).map_err(to_status)?;
+        extra.add_to(request.metadata_mut());
     }
     Ok(request)
 }

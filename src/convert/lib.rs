@@ -15,7 +15,7 @@ mod suspensions;
 mod zookie;
 
 pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_decision, to_request_context};
-pub use consistency_metadata::{asks_for_full_consistency, with_metadata_consistency};
+pub use consistency_metadata::{ExtraFreshness, asks_for_full_consistency, with_metadata_consistency};
 pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};

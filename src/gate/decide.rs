@@ -164,8 +164,8 @@ pub enum Freshness {
     Fast,
     /// At least the state of this zookie.
     AtLeast(String),
-    /// A state with everything that was acknowledged before the question.
-    Full,
+    /// A state with everything that was acknowledged before the question, and with that of this zookie.
+    Full(Option<String>),
 }
 
 /// The answer to a question.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_consistency::Requirement;
+use quorate_convert::ExtraFreshness;
 use quorate_core::model::{Error, ErrorCode, Language, SchemaVersionId, StoreId, TimestampMs};
 
 /// The parameters of a request besides its content.
@@ -18,6 +19,8 @@ pub struct Call {
     pub stream_deadline: Option<Instant>,
     /// The greatest age of the state that answers it, whatever else it asks for.
     pub staleness: StalenessBound,
+    /// What it demands of a fully consistent or an exact state.
+    pub extra: ExtraFreshness,
     /// The released version of the schema that it is evaluated under; `None` for the active one.
     pub version: Option<SchemaVersionId>,
     /// What it says about the past.

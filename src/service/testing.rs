@@ -191,7 +191,7 @@ impl ViewSource for TestNode {
         .boxed()
     }
 
-    fn local_view(&self, store: StoreId, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
+    fn local_view(&self, store: StoreId, _: Revision, deadline: Instant) -> BoxFuture<'_, Result<LocalView, Error>> {
         *self.local_views.lock() += 1;
         async move {
             let Some(recent_changes) = self.recent_changes.get().filter(|_| !self.is_stable(self.applied())) else {
@@ -318,7 +318,16 @@ pub fn call() -> Call {
     let deadline = Instant::now() + Duration::from_secs(20);
     let language = Language::Spicedb;
     let staleness = StalenessBound::None;
-    Call { store: STORE, language, deadline, stream_deadline: None, staleness, version: None, past: Past::default() }
+    Call {
+        store: STORE,
+        language,
+        deadline,
+        stream_deadline: None,
+        staleness,
+        extra: Default::default(),
+        version: None,
+        past: Past::default(),
+    }
 }
 
 /// `document:a#viewer@user:b`, `…@group:g#member`.

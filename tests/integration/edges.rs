@@ -13,7 +13,6 @@ mod key_bindings;
 mod pages;
 mod pauses;
 pub(crate) mod process;
-mod proxy;
 mod rules;
 mod shadow;
 mod silent_nodes;

@@ -3,6 +3,8 @@
 //! On loopback a holder is hardly ever behind, so the tests pause it: whatever is answered before its lease has ended could be
 //! contradicted by it.
 
+mod zookies;
+
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -320,9 +322,11 @@ async fn a_holder_that_leads_drops_its_lease_and_is_not_waited_for_when_it_dies(
     let leader = cluster.leader_among(&[0, 1, learner]).await;
     assert!(write_time(&cluster, leader).await < UNDELAYED, "the new leader waits for no lease of the old one");
     assert_read_your_writes(&cluster, leader, &[0, 1, learner]).await;
+    let restarted = Instant::now();
     assert_eq!(cluster.nodes[voter].start().await, "member");
     assert_read_your_writes(&cluster, leader, &[voter, learner]).await;
     lease_end(&cluster, voter).await;
+    assert!(restarted.elapsed() >= Duration::from_secs(5), "a node that keeps crashing would delay writes each time");
     awaits(&cluster, leader, &[voter, learner]).await;
     cluster.assert_same_state().await;
 }

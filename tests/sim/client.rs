@@ -77,7 +77,16 @@ pub struct Clients {
 pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
     let language = Language::Spicedb;
     let deadline = monotonic() + DEADLINE;
-    Call { store, language, deadline, stream_deadline: None, staleness, version: None, past: Default::default() }
+    Call {
+        store,
+        language,
+        deadline,
+        stream_deadline: None,
+        staleness,
+        extra: Default::default(),
+        version: None,
+        past: Default::default(),
+    }
 }
 
 /// The request for `ask`.

@@ -12,6 +12,7 @@ pub(super) use convert::{from_answered, from_content_change, from_update, to_con
 pub(super) use experimental::Experimental;
 use http::Extensions;
 pub(super) use permissions::Permissions;
+use quorate_convert::ExtraFreshness;
 use quorate_core::model::{Language, StoreId};
 use quorate_service::{Call, Past, Services};
 pub(super) use schema::Schema;
@@ -43,6 +44,7 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
         deadline,
         stream_deadline,
         staleness: staleness(metadata),
+        extra: ExtraFreshness::from_metadata(metadata),
         version: None,
         past: request.extensions().get().copied().unwrap_or_default(),
     }
@@ -58,7 +60,9 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
     let store = StoreId::DEFAULT;
     let language = Language::Spicedb;
     let staleness = staleness(metadata);
-    let call = Call { store, language, deadline, stream_deadline, staleness, version: None, past: Past::default() };
+    let extra = ExtraFreshness::from_metadata(metadata);
+    let call =
+        Call { store, language, deadline, stream_deadline, staleness, extra, version: None, past: Past::default() };
     let call = StoreSelector::from_request(metadata, extensions).reach(services, call).await?;
     Ok(Call { deadline: end, ..call })
 }

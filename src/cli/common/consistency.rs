@@ -1,8 +1,10 @@
 //! How fresh an answer must be: as flags, and in requests.
 
 use clap::ValueEnum;
+use quorate_convert::ExtraFreshness;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
+use tonic::Request;
 use tonic::metadata::MetadataMap;
 
 use crate::connection::ConnectionArgs;
@@ -120,6 +122,14 @@ impl BatchConsistency {
     /// That of the next request.
     pub fn to_wire(&self) -> Consistency {
         self.current.clone()
+    }
+
+    /// The next request. With local reads, a fully consistent check is answered before its state is stable, if it has read
+    /// nothing that is new. So further checks of that state ask for full consistency too, and wait until it is.
+    pub fn request<T>(&self, mut request: Request<T>) -> Request<T> {
+        let is_full = self.asked == fully_consistent() && self.current != self.asked;
+        ExtraFreshness { zookie: None, is_full }.add_to(request.metadata_mut());
+        request
     }
 
     /// Keeps further requests at the state of this answer.

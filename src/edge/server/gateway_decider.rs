@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http::HeaderMap;
-use quorate_convert::{from_context, from_object, from_subject, to_decision, to_request_context};
+use quorate_convert::{ExtraFreshness, from_context, from_object, from_subject, to_decision, to_request_context};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{Decision, EnforcementMode, Language, ObjectRef, RelationName, TypeName};
@@ -47,7 +47,7 @@ fn freshness(wanted: &Wanted) -> Freshness {
     match wanted {
         Wanted::Fast => Freshness::Fast,
         Wanted::AtLeast(token) => Freshness::AtLeast(token.clone()),
-        Wanted::Full => Freshness::NodeOnly,
+        Wanted::Full(_) => Freshness::NodeOnly,
     }
 }
 
@@ -61,9 +61,19 @@ fn consistency(wanted: &Wanted) -> Option<Consistency> {
     let requirement = match wanted {
         Wanted::Fast => Requirement::MinimizeLatency(true),
         Wanted::AtLeast(token) => Requirement::AtLeastAsFresh(ZedToken { token: token.clone() }),
-        Wanted::Full => Requirement::FullyConsistent(true),
+        Wanted::Full(_) => Requirement::FullyConsistent(true),
     };
     forwarded_consistency(Some(Consistency { requirement: Some(requirement) }))
+}
+
+/// What that consistency leaves out.
+fn extra(wanted: &Wanted) -> ExtraFreshness {
+    match wanted {
+        Wanted::AtLeast(token) | Wanted::Full(Some(token)) => {
+            ExtraFreshness { zookie: None, is_full: true }.with_token(token)
+        }
+        Wanted::Fast | Wanted::Full(None) => ExtraFreshness::default(),
+    }
 }
 
 /// Refuses a context that a node would refuse: the same question must not depend on who answers it.
@@ -91,7 +101,7 @@ impl GatewayDecider {
             context: (!item.context.is_empty()).then(|| from_context(&item.context)),
             with_tracing: false,
         };
-        let ask = self.0.forward(why, request, |channel, request| {
+        let ask = self.0.forward(why, extra(wanted), request, |channel, request| {
             async move { PermissionsServiceClient::new(channel).check_permission(request).await }.boxed()
         });
         let answer = ask.await.map_err(unanswered)?;
@@ -119,7 +129,7 @@ impl GatewayDecider {
             items: items.iter().map(item).collect(),
             with_tracing: false,
         };
-        let ask = self.0.forward(why, request, |channel, request| {
+        let ask = self.0.forward(why, extra(wanted), request, |channel, request| {
             async move { PermissionsServiceClient::new(channel).check_bulk_permissions(request).await }.boxed()
         });
         let answer = ask.await.map_err(unanswered)?;
@@ -238,7 +248,11 @@ impl Decide for GatewayDecider {
             Ok(found) => found,
             Err(why) => {
                 let lookup = PagedLookup { question, context, page, consistency: consistency(&asking.freshness) };
-                return self.0.forward_search(why, lookup, resource_page).await.map_err(unanswered);
+                return self
+                    .0
+                    .forward_search(why, extra(&asking.freshness), lookup, resource_page)
+                    .await
+                    .map_err(unanswered);
             }
         };
         found.all.retain(|found| found.decision == Decision::Allowed);
@@ -262,7 +276,11 @@ impl Decide for GatewayDecider {
             Ok(found) => found,
             Err(why) => {
                 let lookup = PagedLookup { question, context, page, consistency: consistency(&asking.freshness) };
-                return self.0.forward_search(why, lookup, subject_page).await.map_err(unanswered);
+                return self
+                    .0
+                    .forward_search(why, extra(&asking.freshness), lookup, subject_page)
+                    .await
+                    .map_err(unanswered);
             }
         };
         found.all.retain(|found| found.decision == Decision::Allowed);

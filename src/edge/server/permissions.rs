@@ -7,9 +7,9 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use quorate_convert::{
-    ProofForm, ProofRecipient, Zookie, from_decision, from_found_resource, from_found_subject, from_missing,
-    from_object, from_subject, to_check_item, to_check_items, to_decision, to_resource_question, to_rpc_status,
-    to_status, to_subject_question, with_metadata_consistency,
+    ExtraFreshness, ProofForm, ProofRecipient, Zookie, from_decision, from_found_resource, from_found_subject,
+    from_missing, from_object, from_subject, to_check_item, to_check_items, to_decision, to_resource_question,
+    to_rpc_status, to_status, to_subject_question, with_metadata_consistency,
 };
 use quorate_core::engine::FoundResource;
 use quorate_core::model::{Decision, Error, ErrorCode, limits};
@@ -137,6 +137,8 @@ impl PermissionsService for Permissions {
         request: Request<CheckPermissionRequest>,
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
+        let extra =
+            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let headers: &HeaderMap = request.metadata().as_ref();
         let is_traced = headers.contains_key(&TRACE_HEADER);
         let form = ProofForm::from_metadata(request.metadata());
@@ -172,7 +174,7 @@ impl PermissionsService for Permissions {
         request.consistency = forwarded_consistency(request.consistency);
         let recipient = ProofRecipient { binding: &binding, form };
         let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, request, move |channel, request| {
+        let ask = self.shared.forward(why, extra, request, move |channel, request| {
             let request = upstream_form.request::<CheckPermissionRequest>(request);
             async move { node(channel).check_permission(request).await }.boxed()
         });
@@ -189,6 +191,8 @@ impl PermissionsService for Permissions {
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
+        let extra =
+            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let form = ProofForm::from_metadata(request.metadata());
         let mut request = self.message(request)?;
         if request.items.len() > limits::CHECKS_PER_BULK {
@@ -216,7 +220,7 @@ impl PermissionsService for Permissions {
         let recorded = recorded.transpose().map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form };
         let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, request, move |channel, request| {
+        let ask = self.shared.forward(why, extra, request, move |channel, request| {
             let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
             async move { node(channel).check_bulk_permissions(request).await }.boxed()
         });
@@ -239,6 +243,8 @@ impl PermissionsService for Permissions {
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
+        let extra =
+            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let request = self.message(request)?;
         let (question, context) = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::RESOURCES, [&question.resource_type]).map_err(to_status)?;
@@ -257,7 +263,7 @@ impl PermissionsService for Permissions {
         };
         let ask = self
             .shared
-            .forward(why, request, |channel, request| forward_resources(channel, unlimited(request)).boxed());
+            .forward(why, extra, request, |channel, request| forward_resources(channel, unlimited(request)).boxed());
         Ok(relay_stream(ask.await?))
     }
 
@@ -266,6 +272,8 @@ impl PermissionsService for Permissions {
         request: Request<LookupSubjectsRequest>,
     ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
+        let extra =
+            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let mut request = self.message(request)?;
         let (question, context, wildcards) =
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
@@ -281,7 +289,7 @@ impl PermissionsService for Permissions {
             Err(why) => why,
         };
         request.consistency = forwarded_consistency(request.consistency);
-        let ask = self.shared.forward(why, request, |channel, request| {
+        let ask = self.shared.forward(why, extra, request, |channel, request| {
             async move { node(channel).lookup_subjects(unlimited(request)).await }.boxed()
         });
         Ok(relay_stream(ask.await?))

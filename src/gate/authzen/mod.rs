@@ -126,7 +126,7 @@ fn freshness(headers: &HeaderMap) -> Result<Freshness, Refusal> {
             .transpose()
     };
     match (text(&CONSISTENCY, "grpc-metadata-quorate-consistency")?, text(&ZOOKIE, "grpc-metadata-quorate-zookie")?) {
-        (Some("full"), _) => Ok(Freshness::Full),
+        (Some("full"), zookie) => Ok(Freshness::Full(zookie.map(str::to_owned))),
         (None | Some("fast"), Some("")) => {
             Err(Refusal::malformed(format!("{ZOOKIE} is empty; omit it if you have none yet")))
         }

@@ -281,10 +281,10 @@ async fn a_request_says_how_fresh_its_answer_must_be() {
         (&[], Freshness::Fast),
         (&[("grpc-metadata-quorate-zookie", "abc")], at_least()),
         (&[("grpc-metadata-quorate-zookie", "abc"), ("quorate-zookie", "abc")], at_least()),
-        (&[("grpc-metadata-quorate-consistency", "full")], Freshness::Full),
+        (&[("grpc-metadata-quorate-consistency", "full")], Freshness::Full(None)),
         (&[("quorate-zookie", "abc")], at_least()),
         (&[("quorate-zookie", "abc"), ("quorate-consistency", "fast")], at_least()),
-        (&[("quorate-zookie", "abc"), ("quorate-consistency", "full")], Freshness::Full),
+        (&[("quorate-zookie", "abc"), ("quorate-consistency", "full")], Freshness::Full(Some("abc".to_owned()))),
     ];
     for (given, expected) in cases {
         let decide = FixedDecider::default();

@@ -231,7 +231,8 @@ impl Rule {
         // Without a zookie, the rule's own freshness is sufficient: such content is older than the use of zookies.
         let zookie = asked.zookie.as_ref().and_then(|zookie| zookie.fill(given).ok());
         let freshness = match (&asked.freshness, zookie) {
-            (Freshness::Full, _) | (_, None) => asked.freshness.clone(),
+            (_, None) => asked.freshness.clone(),
+            (Freshness::Full(_), zookie) => Freshness::Full(zookie),
             (Freshness::Fast | Freshness::AtLeast(_), Some(zookie)) => Freshness::AtLeast(zookie),
         };
         match question() {
@@ -323,7 +324,7 @@ pub(super) fn freshness(text: Option<Placed<String>>) -> Result<Option<Freshness
     let Some(text) = text else { return Ok(None) };
     match text.value.as_str() {
         "fast" => Ok(Some(Freshness::Fast)),
-        "full" => Ok(Some(Freshness::Full)),
+        "full" => Ok(Some(Freshness::Full(None))),
         _ => Err(SpannedError::new(text.at, "`consistency` is either \"fast\" or \"full\"")),
     }
 }

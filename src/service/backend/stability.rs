@@ -55,9 +55,14 @@ impl Backend {
     ) -> Result<Arc<dyn ReadView>, Error> {
         let views = self.views()?;
         if requirement != Requirement::FullyConsistent || matches!(path, ReadPath::Leader) {
-            return views.view(call.store, requirement, call.deadline).await;
+            let view = views.view(call.store, requirement, call.deadline).await?;
+            if call.extra.is_full && matches!(requirement, Requirement::AtExactSnapshot(_)) {
+                self.await_stable_read(view.revision(), call.deadline).await?;
+            }
+            return Ok(view);
         }
-        let unstable = match views.local_view(call.store, call.deadline).await? {
+        let seen = call.extra.zookie.map_or(Revision::ZERO, |zookie| zookie.revision);
+        let unstable = match views.local_view(call.store, seen, call.deadline).await? {
             LocalView::Stable(view) => return Ok(view),
             LocalView::Unstable(view) => view,
         };

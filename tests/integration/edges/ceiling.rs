@@ -3,9 +3,8 @@
 use tokio::net::TcpListener;
 
 use super::process::Edge;
-use super::proxy::Proxy;
 use super::{QUESTION, TUPLE, enforce};
-use crate::harness::{Cluster, KEY, SETTLE_LIMIT, Settings, delete, eventually, touch};
+use crate::harness::{Cluster, KEY, Proxy, SETTLE_LIMIT, Settings, delete, eventually, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_behind_a_deaf_node_leaves_it_or_allows_nothing() {

@@ -1,10 +1,9 @@
 //! An edge that starts in a copy of the folder of a running one.
 
 use super::process::Edge;
-use super::proxy::Proxy;
 use super::{QUESTION, TUPLE, enforce};
 use crate::harness::wire::cluster::ListPointsRequest;
-use crate::harness::{Client, Cluster, KEY, SETTLE_LIMIT, copy_folder, delete, eventually, touch};
+use crate::harness::{Client, Cluster, KEY, Proxy, SETTLE_LIMIT, copy_folder, delete, eventually, touch};
 
 /// The entries that registered the points.
 async fn registrations(node: &Client) -> Vec<u64> {

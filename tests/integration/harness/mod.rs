@@ -14,6 +14,7 @@ mod node;
 mod ports;
 mod postgres;
 mod provider;
+mod proxy;
 mod turn;
 mod wait;
 
@@ -33,6 +34,7 @@ pub(crate) use node::{Node, Settings, binary, program};
 pub(crate) use ports::PortBlock;
 pub(crate) use postgres::Postgres;
 pub(crate) use provider::Provider;
+pub(crate) use proxy::Proxy;
 pub(crate) use turn::turn;
 pub(crate) use wait::{eventually, say, within};
 

@@ -3,7 +3,7 @@
 use http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
 use prost_types::Struct;
-use quorate_convert::{from_context, from_object, from_subject, to_decision, to_request_context};
+use quorate_convert::{ExtraFreshness, from_context, from_object, from_subject, to_decision, to_request_context};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Decision, Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
@@ -90,7 +90,9 @@ impl GrpcBackend {
     pub(super) fn consistency(&self, freshness: &Freshness) -> wire::Consistency {
         let says_nothing = !self.headers.contains_key(CONSISTENCY);
         match freshness {
-            Freshness::Fast if self.language == Language::Openfga && says_nothing => consistency(&Freshness::Full),
+            Freshness::Fast if self.language == Language::Openfga && says_nothing => {
+                consistency(&Freshness::Full(None))
+            }
             freshness => consistency(freshness),
         }
     }
@@ -122,7 +124,11 @@ impl GrpcBackend {
         *request.metadata_mut() = metadata(&self.headers);
         // Messages of SpiceDB's protocol have the consistency already, and further pages that of the first.
         if path.starts_with("/authzed.") {
+            let extra = ExtraFreshness::from_metadata(request.metadata());
             request.metadata_mut().remove("quorate-zookie");
+            if extra.is_full {
+                extra.add_to(request.metadata_mut());
+            }
         }
         request.extensions_mut().insert(called);
         request.extensions_mut().insert(permit);
@@ -271,7 +277,7 @@ fn consistency(freshness: &Freshness) -> wire::Consistency {
     let requirement = match freshness {
         Freshness::Fast => Requirement::MinimizeLatency(true),
         Freshness::AtLeast(token) => Requirement::AtLeastAsFresh(wire::ZedToken { token: token.clone() }),
-        Freshness::Full => Requirement::FullyConsistent(true),
+        Freshness::Full(_) => Requirement::FullyConsistent(true),
     };
     wire::Consistency { requirement: Some(requirement) }
 }

@@ -93,7 +93,7 @@ fn show(file: &str, explained: &Explained) -> Vec<(&'static str, String)> {
             let freshness = match freshness {
                 Freshness::Fast => "fast".to_owned(),
                 Freshness::AtLeast(zookie) => format!("at least {zookie}"),
-                Freshness::Full => "full".to_owned(),
+                Freshness::Full(_) => "full".to_owned(),
             };
             shown.push(("question", format!("{}#{}@{}", item.resource, item.permission, item.subject)));
             shown.push(("consistency", freshness));

@@ -88,7 +88,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
             let batch = batch.map_err(|error| Failure::usage(error.to_string()))?;
             let answer = loop {
                 let request = request(&batch, &consistency.to_wire(), args.context.to_wire().as_ref());
-                match ask(&cluster, request).await {
+                match ask(&cluster, &consistency, request).await {
                     Err(failure) if consistency.unpin(&failure) => {}
                     answer => break answer,
                 }
@@ -154,9 +154,11 @@ fn request(
 
 async fn ask(
     cluster: &Connection,
+    consistency: &BatchConsistency,
     request: CheckBulkPermissionsRequest,
 ) -> Result<quorate_wire::authzed::v1::CheckBulkPermissionsResponse, Failure> {
-    let answer = cluster.read(async |node| node.permissions().check_bulk_permissions(request.clone()).await).await?;
+    let request = || consistency.request(tonic::Request::new(request.clone()));
+    let answer = cluster.read(async |node| node.permissions().check_bulk_permissions(request()).await).await?;
     Ok(answer)
 }
 

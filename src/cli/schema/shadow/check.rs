@@ -73,7 +73,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
                 consistency: Some(consistency.to_wire()),
                 items: part.iter().map(|(_, item)| item.clone()).collect(),
             };
-            let request = || ProofForm::Typed.request(request.clone());
+            let request = || consistency.request(ProofForm::Typed.request(request.clone()));
             let answer = cluster.read(async |node| node.schema_shadows().check_under_schema(request()).await).await;
             match answer.map_err(Failure::from) {
                 Err(failure) if consistency.unpin(&failure) => {}

@@ -31,6 +31,7 @@ pub(super) async fn write(
         deadline: Instant::now() + services.request_timeout(),
         stream_deadline: None,
         staleness: StalenessBound::None,
+        extra: Default::default(),
         version: None,
         past: Past::default(),
     };
