@@ -50,6 +50,7 @@ use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;
 
@@ -186,11 +187,13 @@ pub(crate) struct LeaderConfirmation {
     /// The questions to each voter.
     questions: Mutex<BTreeMap<u64, SharedCalls<VoteReport>>>,
     quickest: Mutex<QuickestVoters>,
+    /// That of Raft. A round may begin on the runtime of clients, whose load must not delay the questions of all later ones.
+    runtime: Handle,
 }
 
 impl LeaderConfirmation {
     pub(crate) fn new(raft: Raft, peers: Arc<Peers>) -> Self {
-        Self { raft, peers, questions: Mutex::default(), quickest: Mutex::default() }
+        Self { raft, peers, questions: Mutex::default(), quickest: Mutex::default(), runtime: Handle::current() }
     }
 
     /// Confirms with a quorum that this node leads, and returns the index to wait for.
@@ -250,8 +253,9 @@ impl LeaderConfirmation {
 
     /// Whether an asker's vote is as good as its reply to a question would be.
     fn counts(&self, asker: &AskerVote, leadership: &Leadership) -> bool {
-        let is_reached = self.peers.routes().process_of(asker.node_id) == Some(asker.process)
-            && self.peers.silence(asker.node_id).is_some_and(|silence| silence <= self.timeout());
+        let is_recent = |asked| monotonic().saturating_duration_since(asked) <= self.timeout();
+        let last_answer = self.peers.routes().last_answer(asker.node_id);
+        let is_reached = last_answer.is_some_and(|(process, asked)| process == asker.process && is_recent(asked));
         (leadership.is_backed_by(asker.vote) || Mutant::AnyAskerCounts.is_on())
             && (is_reached || Mutant::CopiesTakePart.is_on())
             && self.peers.standing().obstacle(MessageKind::ReportVote).is_none()
@@ -314,6 +318,7 @@ impl LeaderConfirmation {
         let (peers, timeout) = (Arc::clone(&self.peers), self.timeout());
         let (questions, serving) =
             SharedCalls::new(NEAR_QUESTIONS, move || ask_for_vote(Arc::clone(&peers), id, timeout));
+        let _on_raft = self.runtime.enter();
         tasks::spawn(serving);
         questions
     }

@@ -20,13 +20,14 @@ impl CommandBody {
                 | Self::ChangeSource(_)
                 | Self::Modelled(OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. })
         );
-        // These come by themselves, or just when a member fails: checks must not stall then.
+        // These come by themselves, or just when a member or an edge fails: checks must not stall then.
         let is_upkeep = matches!(
             self.change(),
             Self::AdvanceWatermark { .. }
                 | Self::AdmitNode(_)
                 | Self::PlaceNode { .. }
                 | Self::AnnounceMemberChange
+                | Self::ChangePoints(_)
                 | Self::ChangeReadLeases(_)
         );
         !changes_only_tuples && !is_upkeep

@@ -1,8 +1,8 @@
 //! Tracks what other nodes acknowledged to this leader, to detect a node that has lost acknowledged entries.
 //!
 //! A voter that lost acknowledged entries — its folder was restored to an earlier state — broke the promise that
-//! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader and stops it. The loss of
-//! one node must not stop the leader: the node is sent nothing more, and is told what it acknowledged, so that it
+//! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader: a debug build stops, and a
+//! release sends again without a pause. Neither may follow from the loss of one node: the node is sent nothing more, and is told what it acknowledged, so that it
 //! fences itself (`src/raft/fencing/comparison.rs`).
 //!
 //! A conflict proves a loss only of what was acknowledged before its append was sent. An append that has overtaken an earlier

@@ -161,11 +161,6 @@ impl Peers {
         self.heard.lock().clone()
     }
 
-    /// How long ago the last message was sent that a member has answered.
-    pub(crate) fn silence(&self, node_id: u64) -> Option<Duration> {
-        self.heard.lock().get(&node_id).map(|(asked, _)| monotonic().saturating_duration_since(*asked))
-    }
-
     /// Whether the program of a member supports `level`; `None` if it has not answered yet.
     pub(crate) fn supports(&self, node_id: u64, level: FeatureLevel) -> Option<bool> {
         self.heard.lock().get(&node_id).map(|(_, said)| said.levels.highest >= level)
@@ -324,7 +319,7 @@ impl Peers {
 
     /// Records what the reply of `to` to a message sent at `asked` says about that node, and returns its payload.
     fn record_reply(&self, to: u64, asked: Instant, reply: Reply) -> Vec<u8> {
-        self.record_process(to, &reply);
+        self.record_process(to, asked, &reply);
         self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
         self.disks.record(to, reply.announcement.as_ref().is_some_and(|said| said.below_reserve));
         self.clocks.note_jump(reply.announcement.as_ref());
@@ -363,14 +358,15 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Reply, CallError> {
         let address = self.routes.resolve(to, address);
+        let asked = monotonic();
         let reply = self.ask_at(rpc, &address, to, kind, payload, timeout).await?;
-        self.record_process(to, &reply);
+        self.record_process(to, asked, &reply);
         Ok(reply)
     }
 
-    fn record_process(&self, node_id: u64, reply: &Reply) {
+    fn record_process(&self, node_id: u64, asked: Instant, reply: &Reply) {
         if self.addresses.lock().contains_key(&node_id) {
-            self.routes.record_process(node_id, reply.announcement.as_ref().map_or(0, |said| said.process));
+            self.routes.record_process(node_id, reply.announcement.as_ref().map_or(0, |said| said.process), asked);
         }
     }
 
@@ -635,6 +631,9 @@ mod tests {
             BTreeMap::from([(2, (later, newer))]),
             "one answer was overtaken, and 3 is no member"
         );
+        peers.routes().record_process(2, 20, later);
+        peers.routes().record_process(2, 10, earlier);
+        assert_eq!(peers.routes().last_answer(2), Some((20, later)), "the reply of the earlier process came late");
         peers.learn(BTreeMap::new());
         assert!(peers.heard().is_empty());
     }

@@ -2,6 +2,7 @@
 //! In memory only: members that have moved say so again after a restart (`src/raft/members/discovery.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -20,7 +21,8 @@ pub(crate) struct Route {
 pub(crate) struct Routes {
     claims: Mutex<BTreeMap<u64, BTreeSet<String>>>,
     verified: Mutex<BTreeMap<u64, Route>>,
-    processes: Mutex<BTreeMap<u64, u64>>,
+    /// By member: the process that answered the latest message, and when that message was sent.
+    processes: Mutex<BTreeMap<u64, (u64, Instant)>>,
     /// The processes, this one too, of which an operator has said that their originals have ended.
     confirmed: Mutex<BTreeMap<u64, u64>>,
 }
@@ -58,12 +60,21 @@ impl Routes {
         claims.iter().flat_map(|(id, addresses)| addresses.iter().map(move |at| (*id, at.clone()))).collect()
     }
 
-    pub(super) fn record_process(&self, node_id: u64, process: u64) {
-        self.processes.lock().insert(node_id, process);
+    pub(super) fn record_process(&self, node_id: u64, process: u64, asked: Instant) {
+        let mut processes = self.processes.lock();
+        // A late reply of an earlier process must not bring that process back.
+        if processes.get(&node_id).is_none_or(|(_, latest)| *latest <= asked) {
+            processes.insert(node_id, (process, asked));
+        }
     }
 
     /// The process that last answered a call for `node_id`.
     pub(crate) fn process_of(&self, node_id: u64) -> Option<u64> {
+        self.last_answer(node_id).map(|(process, _)| process)
+    }
+
+    /// The same, and when that call was sent.
+    pub(crate) fn last_answer(&self, node_id: u64) -> Option<(u64, Instant)> {
         self.processes.lock().get(&node_id).copied()
     }
 

@@ -4,6 +4,7 @@
 //! Invariant: a holder stops counting only when the entry that fences it is applied, and that entry is valid in this term only.
 //! So a deposed leader that does not know it yet makes nothing stable that is not.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +17,14 @@ use quorate_runtime::telemetry::METRICS;
 use tokio::time::{sleep, timeout};
 
 use super::applied_history::AppliedHistory;
+use super::holder::RELAPSE;
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, HolderProgress, HolderStatus, RETRY_PAUSE, ReadLeases};
 use crate::apply::{HolderRecord, HolderTable};
 use crate::attempt::Attempt;
 use crate::propose::Unattended;
-use crate::{ChangeReadLeases, CommandBody};
+use crate::{ChangeReadLeases, CommandBody, tasks};
 
 /// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
 /// and for the entry that fences.
@@ -39,6 +41,29 @@ pub(super) struct GrantorState {
     history: AppliedHistory,
     /// The last term in which this node is known to have applied all entries of earlier ones.
     caught_up_in: Option<u64>,
+    /// The holders that were refused for being behind, by instance, each with the time of its next grant.
+    recoveries: BTreeMap<u64, Option<Duration>>,
+}
+
+impl GrantorState {
+    /// The answer to a holder. One that falls behind again within [`RELAPSE`] is told that it is fenced, so that it releases its
+    /// lease and serves its probation: otherwise it would delay writes each time.
+    fn answer(&mut self, instance: u64, decision: Result<u64, LeaseRefusal>, now: Duration) -> RenewalAnswer {
+        self.recoveries
+            .retain(|instance, at| self.table.holders.contains_key(instance) && at.is_none_or(|at| now < at + RELAPSE));
+        match decision {
+            Ok(floor) => {
+                self.recoveries.entry(instance).and_modify(|at| *at = at.or(Some(now)));
+                RenewalAnswer::Granted { floor: Revision::new(floor) }
+            }
+            Err(LeaseRefusal::Behind) => match self.recoveries.entry(instance).or_default() {
+                None => RenewalAnswer::NotNow,
+                Some(_) => RenewalAnswer::Fenced,
+            },
+            Err(LeaseRefusal::NotConfirmed) => RenewalAnswer::NotNow,
+            Err(LeaseRefusal::Fenced) => RenewalAnswer::Fenced,
+        }
+    }
 }
 
 impl ReadLeases {
@@ -88,21 +113,18 @@ impl ReadLeases {
         };
         // An earlier leader may have fenced the holder. Fences of this term are known before they are proposed, so later grants
         // need not wait for apply: an entry that takes long would cost every holder its registration.
-        if !is_caught_up && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await {
+        if !is_caught_up
+            && ReadLeaseRule::EarlierFences.holds()
+            && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await
+        {
             return None;
         }
-        let granted = self.as_leader(|state, now| {
+        self.as_leader(|state, now| {
             state.caught_up_in = state.caught_up_in.max(Some(term));
             let due = state.history.older_than(MAX_LAG, now);
             let is_confirmed = state.leases.term() == term;
-            // The registration may have been committed during the round. Entries before it are stable without this holder.
-            let registered_at = state.table.holders.get(&instance).map_or(floor, |holder| holder.registered_at);
-            state.leases.grant(instance, arrived, is_confirmed, due.index()).map(|()| floor.max(registered_at))
-        })?;
-        Some(match granted {
-            Ok(floor) => RenewalAnswer::Granted { floor },
-            Err(LeaseRefusal::NotConfirmed | LeaseRefusal::Behind) => RenewalAnswer::NotNow,
-            Err(LeaseRefusal::Fenced) => RenewalAnswer::Fenced,
+            let decision = state.leases.grant(instance, arrived, is_confirmed, floor.index(), due.index());
+            state.answer(instance, decision, now)
         })
     }
 
@@ -141,14 +163,27 @@ impl ReadLeases {
             if !lives {
                 return;
             }
+            if is_needed && table.borrow().holders.is_empty() {
+                tasks::spawn(Arc::clone(&self).announce_last());
+            }
         }
+    }
+
+    /// Tells all members what the end of the last holder has made stable. Others learn that from the log, but not one whose log
+    /// is stalled, and its clients' writes wait.
+    async fn announce_last(self: Arc<Self>) {
+        let told = LeaseMessage::Stable(self.stable());
+        join_all(self.other_members().map(|member| self.call::<bool>(member, told))).await;
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = u64> {
+        let me = self.node.peers.me().node_id;
+        self.node.leader.members().into_iter().filter(move |member| *member != me)
     }
 
     /// The leader's work for the current members. Ends only with the state machine.
     async fn lead_holders(self: &Arc<Self>) {
-        let me = self.node.peers.me().node_id;
-        let others = self.node.leader.members().into_iter().filter(|member| *member != me);
-        let announcing = join_all(others.map(|member| {
+        let announcing = join_all(self.other_members().map(|member| {
             let tell = move |index| async move { self.call(member, LeaseMessage::Stable(index)).await == Some(true) };
             keep_informed(self.node.stable.announced(), |index| *index, tell)
         }));

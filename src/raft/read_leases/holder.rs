@@ -28,7 +28,9 @@ const FIRST_PROBATION: Duration = Duration::from_secs(1);
 /// The same after it was fenced. That delayed all writes, so it doubles if the node is fenced again within [`RELAPSE`].
 const MIN_PROBATION: Duration = Duration::from_secs(5);
 const MAX_PROBATION: Duration = Duration::from_secs(40);
-const RELAPSE: Duration = Duration::from_secs(20);
+pub(super) const RELAPSE: Duration = Duration::from_secs(20);
+/// A process registers no earlier after its start. Probation is kept in memory, and each crash of a holder delays all writes.
+const MIN_UPTIME: Duration = MIN_PROBATION;
 /// The interval between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// A node keeps up if it gets a read index and applies it within this time: well within what the leader demands of a holder.
@@ -176,7 +178,8 @@ impl ReadLeases {
             };
             since = since.or(Some(asked)).filter(|_| keeps_up);
             let has_room = self.table().holders.len() < limits::READ_LEASE_HOLDERS;
-            if has_room && since.is_some_and(|since| asked >= since + probation) && self.is_eligible() {
+            let is_proven = since.is_some_and(|since| asked >= (since + probation).max(self.begun + MIN_UPTIME));
+            if has_room && is_proven && self.is_eligible() {
                 return;
             }
             sleep_until((asked + PROBE_INTERVAL).into()).await;

@@ -9,10 +9,12 @@ use quorate_core::model::{CounterName, ErrorCode, IdempotencyKey, StoreId, Tuple
 use quorate_storage::store::StoreError;
 use tokio::time::sleep;
 
+use super::messages::RenewalAnswer;
 use super::*;
 use crate::leader_confirmation::tests::cluster::{Cluster, Member, is};
 use crate::{
-    ChangeCounter, CommandBody, FeatureLevel, Fence, KeyedRequest, MemberChange, Propose as _, ProposeError, Replica,
+    ChangeCounter, ChangeReadLeases, CommandBody, FeatureLevel, Fence, KeyedRequest, MemberChange, Propose as _,
+    ProposeError, Replica,
 };
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -234,6 +236,35 @@ fn a_holder_that_is_silent_or_behind_delays_writes_once_and_must_then_keep_up() 
 }
 
 #[test]
+fn a_holder_whose_log_stalls_again_and_again_delays_writes_twice() {
+    run(async {
+        let cluster = with_leases(&ONE_HOLDER).await;
+        let mut delayed = 0;
+        for _ in 0..6 {
+            cluster.net.delay_appends(4, ms(2_300));
+            let stall = async {
+                sleep(ms(100)).await;
+                cluster.net.delay_appends(4, Duration::ZERO);
+                sleep(ms(3_400)).await;
+            };
+            delayed += u32::from(join(write_time(&cluster, 1), stall).await.0 > ms(500));
+        }
+        assert_eq!(delayed, 2);
+    });
+}
+
+#[test]
+fn a_node_with_a_stalled_log_learns_that_the_last_holder_is_fenced() {
+    run(async {
+        let cluster = with_leases(&ONE_HOLDER).await;
+        cluster.net.lose(|message| {
+            message.from == 4 || message.to == 4 || message.to == 2 && is(message, MessageKind::Append)
+        });
+        assert!(write_time(&cluster, 2).await <= MAX_DELAY);
+    });
+}
+
+#[test]
 fn whatever_its_outcome_a_write_that_is_not_stable_by_its_deadline_is_unknown() {
     run(async {
         let cluster = with_leases(&ONE_HOLDER).await;
@@ -396,6 +427,51 @@ fn a_new_holder_first_applies_what_was_acknowledged_without_it() {
             () = writing => unreachable!(),
             _ = until("a lease", || holds(&cluster, 4)) => is_stale(&cluster, acknowledged.get()),
         }
+    });
+}
+
+#[test]
+fn a_lease_is_usable_only_from_its_registration_on() {
+    needs(ReadLeaseRule::Registration, || async {
+        let cluster = upgraded(&ONE_HOLDER).await;
+        name(&cluster, &["far"]).await.unwrap();
+        cluster.net.hold_replies(|message| is(message, MessageKind::ReportVote));
+        let registering = async {
+            sleep(ms(10)).await;
+            let acknowledged = cluster.write(1).await.unwrap();
+            let register = ChangeReadLeases::Register { instance: 7, node_id: 4, process: 7 };
+            let registered = cluster.node(1).proposer().propose(register.into(), monotonic() + LIMIT).await.unwrap();
+            assert!(registered.outcome.refusal().is_none());
+            cluster.net.hold_replies(|_| false);
+            acknowledged
+        };
+        match join(cluster.node(1).read_leases().grant(7, Revision::ZERO), registering).await {
+            (RenewalAnswer::Granted { floor }, acknowledged) => floor < acknowledged,
+            (refused, _) => panic!("{refused:?}"),
+        }
+    });
+}
+
+#[test]
+fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
+    needs(ReadLeaseRule::EarlierFences, || async {
+        let cluster = with_leases(&ONE_HOLDER).await;
+        let first = cluster.node(1);
+        let (instance, holder) = first.read_leases().table().holders.clone().pop_first().unwrap();
+        let term = first.leader().leads_in().unwrap();
+        let fence = ChangeReadLeases::GiveUp { instance, registered_at: holder.registered_at, term };
+        // The voters store the fence, and no leader learns that, so that nobody applies it.
+        cluster.net.hold_replies(|message| is(message, MessageKind::Append));
+        first.proposer().propose(fence.into(), monotonic() + ms(50)).await.unwrap_err();
+        cut_off(&cluster, 1);
+        let leader = || [2, 3].into_iter().find(|id| cluster.node(*id).leader().leads());
+        until("another leads", || leader().is_some()).await;
+        let leader = leader().unwrap();
+        let leases = cluster.node(leader).read_leases();
+        let answer = leases.grant(instance, leases.applied()).await;
+        cluster.net.hold_replies(|_| false);
+        until("the fence is applied", || !leases.table().holders.contains_key(&instance)).await;
+        matches!(answer, RenewalAnswer::Granted { .. })
     });
 }
 

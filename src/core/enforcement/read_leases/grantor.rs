@@ -86,7 +86,8 @@ impl LeaseGrantor {
         stable_index(applied, self.holders.iter().map(|holder| self.reported(*holder)))
     }
 
-    /// Decides about a request that arrived at `arrived`. The holder must have reported `due`.
+    /// Decides about a request that arrived at `arrived`. The holder must have reported `due`. Returns the lease's
+    /// floor: `committed`, the commit index of the confirmation, unless the holder's registration was committed after that.
     ///
     /// `is_confirmed` says that a majority has confirmed this leader, in this term, after the request arrived. The holders must
     /// have been read from a state with all entries of earlier terms, which may have fenced this one.
@@ -95,8 +96,9 @@ impl LeaseGrantor {
         instance: u64,
         arrived: Duration,
         is_confirmed: bool,
+        committed: u64,
         due: u64,
-    ) -> Result<(), LeaseRefusal> {
+    ) -> Result<u64, LeaseRefusal> {
         if !is_confirmed && ReadLeaseRule::Confirmed.holds() {
             return Err(LeaseRefusal::NotConfirmed);
         }
@@ -104,7 +106,12 @@ impl LeaseGrantor {
         if self.reported(holder) < due {
             return Err(LeaseRefusal::Behind);
         }
-        if self.leases.grant(instance, holder.at, arrived, Some(arrived)) { Ok(()) } else { Err(LeaseRefusal::Fenced) }
+        let floor = if ReadLeaseRule::Registration.holds() { committed.max(holder.at) } else { committed };
+        if self.leases.grant(instance, holder.at, arrived, Some(arrived)) {
+            Ok(floor)
+        } else {
+            Err(LeaseRefusal::Fenced)
+        }
     }
 
     /// For how long a holder may still have a lease, unless it renews it.

@@ -40,6 +40,9 @@ enum Hazard {
     Freeze,
     /// A holder crashes, and starts again from an earlier state.
     Crash,
+    /// A registration is committed some time after it was proposed, and a new leader applies a fence of the last one some time
+    /// after its election.
+    SlowLog,
     /// A flaw of apply: switching off forgets the holders.
     SwitchForgetsHolders,
     /// A flaw of apply: a fence is valid in any term.
@@ -70,6 +73,8 @@ const RETURNS: Scenario =
     Scenario { processes: 1, registrations: 2, elections: 0, hazards: &[Hazard::SlowRenewals, Hazard::Crash] };
 const FREEZES: Scenario =
     Scenario { processes: 1, registrations: 1, elections: 0, hazards: &[Hazard::SlowRenewals, Hazard::Freeze] };
+const SLOW_LOG: Scenario =
+    Scenario { processes: 1, registrations: 1, elections: 1, hazards: &[Hazard::SlowRenewals, Hazard::SlowLog] };
 const TWO_HOLDERS: Scenario = Scenario { processes: 2, registrations: 2, elections: 1, hazards: &[] };
 
 /// What happens next. Numbers are positions of processes.
@@ -86,6 +91,8 @@ enum Step {
     DeposedApplies,
     Apply(usize),
     Register(usize),
+    /// That entry is committed.
+    Enroll,
     Report(usize, Node),
     Ask(usize, Node),
     Confirm(usize),
@@ -100,6 +107,10 @@ enum Step {
     GiveUp,
     /// That entry is committed.
     Fence,
+    /// Another node leads, and has that entry in its log.
+    ElectWithFence,
+    /// It applies it.
+    ApplyFence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,6 +188,10 @@ struct World {
     /// Whether the region of the processes is named.
     is_on: bool,
     registrations: usize,
+    /// The instance whose registration is not committed yet.
+    enrolling: Option<usize>,
+    /// The instance that an entry of an earlier term fences, which the leader has not applied yet.
+    inherited_fence: Option<u64>,
     /// A fence that is not committed yet, with its term.
     fencing: Option<(HolderRegistration, u64)>,
     /// Whether an answer has shown the write.
@@ -192,7 +207,17 @@ impl World {
         let mut leader = Leader { term: 1, state: State::EMPTY, grantor: LeaseGrantor::default() };
         leader.follow();
         let processes = vec![Process::new(); scenario.processes];
-        Self { leader, deposed: None, processes, is_on: false, registrations: 0, fencing: None, is_shown: false }
+        Self {
+            leader,
+            deposed: None,
+            processes,
+            is_on: false,
+            registrations: 0,
+            enrolling: None,
+            inherited_fence: None,
+            fencing: None,
+            is_shown: false,
+        }
     }
 
     fn leading(&mut self, node: Node) -> Option<&mut Leader> {
@@ -263,7 +288,10 @@ impl World {
                     self.commit(|state| state.registered = [None; MAX_INSTANCES]);
                 }
             }
-            Step::Write => self.commit(|state| state.index = WRITTEN),
+            Step::Write => {
+                only_if(self.inherited_fence.is_none())?;
+                self.commit(|state| state.index = WRITTEN);
+            }
             Step::Elect | Step::Reelect => {
                 only_if(self.leader.term <= scenario.elections)?;
                 if step == Step::Elect {
@@ -290,6 +318,13 @@ impl World {
                 only_if(self.is_on && new < scenario.registrations && process.holder.instance().is_none())?;
                 process.holder = LeaseHolder::new(new as u64);
                 self.registrations += 1;
+                self.enrolling = Some(new);
+                if !scenario.has(Hazard::SlowLog) {
+                    self.take(scenario, Step::Enroll)?;
+                }
+            }
+            Step::Enroll => {
+                let new = self.enrolling.take()?;
                 self.commit(|state| state.registered[new] = Some(state.index));
             }
             Step::Report(at, to) => {
@@ -312,13 +347,15 @@ impl World {
                 request.floor = Some(self.leader.state.index);
             }
             Step::Decide(at) => {
+                only_if(self.inherited_fence.is_none() || !ReadLeaseRule::EarlierFences.holds())?;
                 let request = self.processes[at].request.as_mut().filter(|request| !request.is_granted)?;
                 let deposed = self.deposed.as_mut().filter(|deposed| deposed.term == request.term);
                 let leader = deposed.unwrap_or(&mut self.leader);
                 let is_confirmed = request.floor.is_some() && leader.term == request.term;
+                let committed = request.floor.unwrap_or(leader.state.index);
                 // Refusing a holder that is behind only helps writes along.
-                leader.grantor.grant(request.instance, request.arrived, is_confirmed, 0).ok()?;
-                request.floor = request.floor.or(Some(leader.state.index));
+                request.floor =
+                    Some(leader.grantor.grant(request.instance, request.arrived, is_confirmed, committed, 0).ok()?);
                 request.is_granted = true;
             }
             Step::Accept(at) => {
@@ -340,6 +377,15 @@ impl World {
                 if term == self.leader.term || scenario.has(Hazard::FenceInAnyTerm) {
                     self.commit(|state| state.registered[slot(holder.instance)] = None);
                 }
+            }
+            Step::ElectWithFence => {
+                let (holder, _) = self.fencing.take().filter(|(_, term)| *term == self.leader.term)?;
+                self.inherited_fence = Some(holder.instance);
+                self.take(scenario, Step::Elect)?;
+            }
+            Step::ApplyFence => {
+                let instance = self.inherited_fence.take()?;
+                self.commit(|state| state.registered[slot(instance)] = None);
             }
         }
         Some(())
@@ -383,6 +429,9 @@ impl Model for Protocol {
         steps.extend((0..MAX_INSTANCES).map(S::Forget));
         steps.extend([S::Tick, S::Switch, S::Write, S::Elect, S::Reelect, S::DeposedApplies, S::GiveUp, S::Fence]);
         steps.extend(self.scenario.has(Hazard::Freeze).then_some(S::Freeze));
+        if self.scenario.has(Hazard::SlowLog) {
+            steps.extend([S::Enroll, S::ElectWithFence, S::ApplyFence]);
+        }
         let leaders = [Node::Leader, Node::Deposed];
         for at in 0..self.scenario.processes {
             steps.extend([S::Apply, S::Register, S::Confirm, S::Decide, S::Accept, S::Release].map(|step| step(at)));
@@ -450,9 +499,16 @@ fn no_read_is_stale_at_one_of_two_holders() {
 }
 
 #[test]
+fn no_read_is_stale_while_the_log_is_slow() {
+    assert_eq!(counterexample(SLOW_LOG, None), None);
+}
+
+#[test]
 fn each_rule_that_is_dropped_has_a_counterexample() {
     let rules = ReadLeaseRule::ALL.into_iter().map(|(rule, _)| rule);
-    let unneeded: Vec<_> = rules.filter(|rule| counterexample(LEADERS, Some(*rule)).is_none()).collect();
+    let needs_slow_log = [ReadLeaseRule::Registration, ReadLeaseRule::EarlierFences];
+    let scenario = |rule| if needs_slow_log.contains(&rule) { SLOW_LOG } else { LEADERS };
+    let unneeded: Vec<_> = rules.filter(|rule| counterexample(scenario(*rule), Some(*rule)).is_none()).collect();
     assert_eq!(unneeded, [], "nothing shows that these are needed");
 }
 

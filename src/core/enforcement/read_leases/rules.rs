@@ -13,6 +13,10 @@ pub enum ReadLeaseRule {
     Confirmed,
     /// A lease is usable once its holder has applied the leader's commit index of that moment.
     Floor,
+    /// A lease is usable only from its holder's own registration on: earlier entries become stable without the holder.
+    Registration,
+    /// A new leader applies the entries of earlier terms before it grants a lease: one of them may fence the holder.
+    EarlierFences,
     /// A new leader treats every registered holder as just renewed.
     NewLeader,
     /// The leader waits longer than a lease lasts, by as much as clocks may differ.
@@ -21,12 +25,14 @@ pub enum ReadLeaseRule {
 
 impl ReadLeaseRule {
     /// All rules, each with the name of the bug that drops it.
-    pub const ALL: [(Self, &str); 7] = [
+    pub const ALL: [(Self, &str); 9] = [
         (Self::WriteWaits, "write-skips-holders"),
         (Self::ReadWaits, "reads-do-not-wait"),
         (Self::FromRequest, "read-lease-from-reply"),
         (Self::Confirmed, "read-lease-without-majority"),
         (Self::Floor, "read-lease-without-floor"),
+        (Self::Registration, "read-lease-before-registration"),
+        (Self::EarlierFences, "read-lease-despite-fence"),
         (Self::NewLeader, "read-leases-end-with-leader"),
         (Self::Drift, "read-lease-without-margin"),
     ];

@@ -99,6 +99,10 @@ async fn a_change_of_anything_but_relationships_concerns_every_check() {
     let (node, services) = with_plan().await;
     node.apply(CommandBody::AdvanceWatermark { oldest: Revision::new(2) });
     assert_eq!(check(&services, FULL, TOM).await, Ok(Decision::Allowed), "the release of history is no change");
+    let change = quorate_raft::PointChange::Forget { instance: 1, registered_at: Revision::new(1) };
+    assert!(
+        !CommandBody::ChangePoints(quorate_raft::ChangePoints { store: call().store, change }).concerns_every_check()
+    );
 
     node.apply(schema_change(&node, &SCHEMA.replace("permission view", "permission read")));
     assert!(waits(check(&services, FULL, TOM).await), "the error would show the new schema");
