@@ -22,6 +22,15 @@ use paths::{headings, links, missing_paths};
 /// The limit for a file's length: one concept, whole, that reads from top to bottom.
 const LINES_PER_FILE: usize = 800;
 
+/// The limit for a page that is read from top to bottom.
+const LINES_PER_PAGE: usize = 250;
+
+/// Pages in which readers look things up, and which may therefore be longer.
+const LOOKED_UP: [&str; 3] = ["docs/reference/", "docs/runbook.md", "CHANGELOG.md"];
+
+/// Pages that released programs name in their messages. Each only points to its new place.
+const POINTERS: [&str; 4] = ["docs/compatibility.md", "docs/configuration.md", "docs/migration.md", "docs/openfga.md"];
+
 /// A crate that only some files may name, so that it can be replaced there.
 struct Confined {
     name: &'static str,
@@ -225,7 +234,10 @@ fn wire_names(text: &str) -> impl Iterator<Item = String> + '_ {
 /// The documentation, and all sources that it may name.
 fn pages_and_sources() -> (Vec<String>, Vec<String>) {
     let mut pages = files("docs", "md");
-    pages.extend(["README.md", "CONTRIBUTING.md", "deploy/README.md"].map(str::to_owned));
+    pages.extend(files("deploy", "md"));
+    let top =
+        fs::read_dir(root()).expect("the root is readable").map(|entry| entry.expect("it has entries").file_name());
+    pages.extend(top.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.ends_with(".md")));
     let folders = ["src", "build", "tests", "benches", "jepsen", "proto", "docs", "deploy"];
     (pages, folders.iter().flat_map(|folder| files(folder, "")).collect())
 }
@@ -268,6 +280,29 @@ fn links_in_the_documentation_lead_somewhere() {
         }
     }
     report(complaints);
+}
+
+#[test]
+fn no_page_is_long() {
+    let pages = pages_and_sources().0.into_iter().filter(|name| !LOOKED_UP.iter().any(|it| name.starts_with(it)));
+    let long = pages.map(|name| (read(&name).lines().count(), name)).filter(|(lines, _)| *lines > LINES_PER_PAGE);
+    report(long.map(|(lines, name)| format!("{name}: {lines} lines, at most {LINES_PER_PAGE}")).collect());
+}
+
+#[test]
+fn the_index_names_every_page() {
+    let index = read("docs/README.md");
+    let listed: Vec<String> = links(&index).into_iter().map(|(_, path, _)| format!("docs/{path}")).collect();
+    let is_exempt =
+        |name: &str| name == "docs/README.md" || name.starts_with("docs/examples/") || POINTERS.contains(&name);
+    let unlisted = files("docs", "md").into_iter().filter(|name| !is_exempt(name) && !listed.contains(name));
+    report(unlisted.map(|name| format!("docs/README.md has no link to {name}")).collect());
+}
+
+#[test]
+fn pages_that_released_programs_name_point_to_their_new_place() {
+    let lost = POINTERS.into_iter().filter(|name| links(&read(name)).is_empty());
+    report(lost.map(|name| format!("{name}: has no link")).collect());
 }
 
 #[test]
@@ -341,7 +376,7 @@ fn the_rules_bite() {
         [(2, "src/raft/told.rs"), (2, "told.rs"), (2, "raft/told/"),]
     );
     assert_eq!(links("[a](b.md#c-d) [e](https://f) [g](#h)"), [(1, "b.md", Some("c-d")), (1, "", Some("h"))]);
-    assert_eq!(headings("# A `b`: c, d\ntext\n## Step 1"), ["a-b-c-d", "step-1"]);
+    assert_eq!(headings("# A `b`: c, d\n```\n# a comment\n```\n## Step 1"), ["a-b-c-d", "step-1"]);
 
     assert_eq!(unfinished(concat!("ok\n// TO", "DO: later")).len(), 1);
     assert_eq!(unexplained_calls("// Why.\nrpc A(B) returns (C);\nrpc D(E) returns (F);"), ["rpc D(E) returns (F);"]);

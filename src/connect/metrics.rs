@@ -259,7 +259,7 @@ pub(crate) mod tests {
     #[test]
     fn alerts_dashboard_and_documentation_speak_of_metrics_that_exist() {
         let text = ConnectorMetrics::new("crm").text();
-        assert_are_known("quorate_connect_", &text, include_str!("../../docs/integrate/connectors.md"));
+        assert_are_known("quorate_connect_", &text, include_str!("../../docs/reference/metrics.md"));
     }
 
     #[test]

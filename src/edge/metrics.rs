@@ -158,7 +158,7 @@ mod tests {
         for file in [
             include_str!("../../deploy/prometheus/alerts.yml"),
             include_str!("../../deploy/grafana/quorate.json"),
-            include_str!("../../docs/integrate/edges.md"),
+            include_str!("../../docs/reference/metrics.md"),
         ] {
             assert!(file.contains("quorate_edge_"));
             for (at, _) in file.match_indices("quorate_edge_") {

@@ -52,7 +52,8 @@ pub(crate) fn links(text: &str) -> Vec<(usize, &str, Option<&str>)> {
 
 /// The headings of a page, as links name them.
 pub(crate) fn headings(text: &str) -> Vec<String> {
-    let titles = text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let outside_of_code = text.split("\n```").step_by(2).flat_map(str::lines);
+    let titles = outside_of_code.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
     let kept = |c: char| c.is_alphanumeric() || " -_".contains(c);
     titles.map(|title| title.to_lowercase().replace(|c| !kept(c), "").replace(' ', "-")).collect()
 }

@@ -92,7 +92,7 @@ mod tests {
         crate::metrics::tests::assert_are_known(
             "quorate_out_",
             &text,
-            include_str!("../../../docs/integrate/outputs.md"),
+            include_str!("../../../docs/reference/metrics.md"),
         );
     }
 }
