@@ -56,7 +56,7 @@ enum Command {
     Serve(Box<ServeArgs>),
     /// Run a test cluster on this machine, with example data
     Dev(DevArgs),
-    /// Run a server for application tests: each key gets an empty store in memory
+    /// Run a server for application tests, with a store for each key
     ServeTesting(ServeTestingArgs),
     /// Form, change and inspect a cluster
     Cluster(ClusterArgs),
@@ -76,7 +76,7 @@ enum Command {
     Floor(FloorArgs),
     /// Create, list and delete stores, for example one for each tenant
     Store(StoreArgs),
-    /// Run and manage edges: copies that answer checks next to an application
+    /// Run and manage edges, which answer checks beside applications
     Edge(EdgeArgs),
     /// Decode a zookie
     Zookie(ZookieArgs),
@@ -92,7 +92,7 @@ enum Command {
     Backup(BackupArgs),
     /// Create the first node of a new cluster from a backup
     Restore(RestoreArgs),
-    /// Create a new cluster from one node after a majority of the voters is lost
+    /// Create a new cluster from one node after losing the majority
     Recover(RecoverArgs),
     /// Check schemas and validation files without a cluster
     Validate(ValidateArgs),

@@ -17,6 +17,7 @@ use tokio::runtime::Runtime;
 
 use super::args;
 use super::args::Cli;
+use super::command_groups::grouped;
 use super::help_text::{laid_out, without_widows};
 use super::typos::{in_order, misspelt_variables, pasted_option};
 
@@ -41,7 +42,7 @@ impl Invocation {
                 note(format_args!("warning: {warning}"));
             }
         }
-        let mut command = laid_out(without_empty_variables(command));
+        let mut command = grouped(laid_out(without_empty_variables(command)));
         // First: such a word may pass for the name of a file, and the command would run without the option.
         if let Some(message) = pasted_option(&command, &words) {
             return Err(print_clap_error(

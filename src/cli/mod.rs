@@ -8,6 +8,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod args;
+mod command_groups;
 mod completions;
 mod help_text;
 mod invocation;
