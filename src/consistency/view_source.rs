@@ -97,11 +97,16 @@ pub trait ViewSource: Send + Sync {
         Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
     }
 
-    /// This node's clock without the jumps that it doubts, but at least the largest leader time in the applied state, so
-    /// that no slow clock lets a relationship outlive its time.
+    /// [`ViewSource::clock_time`], but at least the largest leader time in the applied state, so that no slow clock lets a
+    /// relationship outlive its time.
     fn now(&self) -> TimestampMs;
 
-    /// The time of checks and lookups: [`ViewSource::now`], and the same with a jump that is doubted.
+    /// This node's clock; while it doubts a jump, the earlier of the two times.
+    fn clock_time(&self) -> TimestampMs {
+        self.now()
+    }
+
+    /// The time of checks and lookups: [`ViewSource::now`], and the same with the later of the two times.
     fn time_bounds(&self) -> TimeBounds {
         self.now().into()
     }

@@ -375,6 +375,10 @@ impl ViewSource for ReplicaViews {
         self.clock.now().max(self.log_time())
     }
 
+    fn clock_time(&self) -> TimestampMs {
+        self.clock.now()
+    }
+
     fn time_bounds(&self) -> TimeBounds {
         self.clock.bounds().at_least(self.log_time().into())
     }

@@ -3,10 +3,11 @@
 //!
 //! If the host freezes a virtual machine, perhaps no clock inside notices it.
 
+use std::ffi::OsString;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use quorate_core::enforcement::SafetyRule;
 use quorate_core::model::{ClockGuard, ClockReading, TimeBounds, TimestampMs};
 
@@ -32,17 +33,60 @@ pub(crate) fn now() -> Duration {
 /// The time of day.
 pub(crate) fn wall_time() -> TimestampMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    let ahead = if cfg!(debug_assertions) { ahead_of_test() } else { None };
+    TimestampMs(millis(since).saturating_add(ahead.unwrap_or(0)))
 }
 
-/// The time of day, with and without a jump that is doubted, as on a node. `cluster_time` shows whether a jump is a correction.
+/// The milliseconds by which a test sets the clock ahead, as on a node. Release builds ignore the variable.
+fn ahead_of_test() -> Option<u64> {
+    static FILE: LazyLock<Option<OsString>> = LazyLock::new(|| std::env::var_os("QUORATE_CLOCK_AHEAD_FILE"));
+    std::fs::read_to_string(FILE.as_ref()?).ok()?.parse().ok()
+}
+
+/// The time of day, with and without a jump that is doubted, as on a node. `cluster_time` is that of the edge's state, and
+/// shows whether a jump ahead is a correction.
 pub(crate) fn time_bounds(cluster_time: TimestampMs) -> TimeBounds {
+    with_guard(|guard, reading| TimeBounds::between(guard.observe_beside(reading, cluster_time), reading.wall))
+}
+
+/// The jump that is doubted, negative for one back; 0 for none.
+pub(crate) fn doubted_jump_ms() -> i64 {
+    with_guard(|guard, reading| {
+        guard.observe(reading);
+        guard.jump(reading).map_or(0, |jump| jump.ahead_ms)
+    })
+}
+
+/// What the cluster's clock showed with the last lease, beside this edge's monotonic clock.
+static CLUSTER_CLOCK: ArcSwapOption<ClockReading> = ArcSwapOption::const_empty();
+
+/// Takes the time that came with a lease, or 0 for none, and follows a jump to that time. Unlike the time of a state, it is
+/// current, so it also shows a jump back to be a correction.
+pub(crate) fn hear_cluster_clock(clock_ms: u64) {
+    let heard = (clock_ms > 0).then(|| ClockReading { elapsed: now(), wall: TimestampMs(clock_ms) });
+    CLUSTER_CLOCK.store(heard.map(Arc::new));
+    let Some(heard) = heard else { return };
+    with_guard(|guard, reading| {
+        guard.observe(reading);
+        if guard.jump(reading).is_some() && ClockGuard::agree(reading.wall, heard.wall) {
+            *guard = ClockGuard::new(reading);
+        }
+    });
+}
+
+/// The time that goes with a lease for another edge: the cluster's, whatever the clock of this machine shows; 0 for none.
+pub(crate) fn cluster_clock_ms() -> u64 {
+    let heard = CLUSTER_CLOCK.load();
+    heard.as_ref().map_or(0, |heard| heard.wall.0.saturating_add(millis(now().saturating_sub(heard.elapsed))))
+}
+
+fn with_guard<T>(with: impl FnOnce(&mut ClockGuard, ClockReading) -> T) -> T {
     static GUARD: LazyLock<ArcSwap<ClockGuard>> =
         LazyLock::new(|| ArcSwap::from_pointee(ClockGuard::new(read_clocks())));
     let before = **GUARD.load();
     let reading = read_clocks();
     let mut guard = before;
-    let time = guard.observe_beside(reading, cluster_time);
+    let result = with(&mut guard, reading);
     // Rare, so checks share no lock. Threads that race here have seen the same clocks.
     if guard != before {
         GUARD.store(Arc::new(guard));
@@ -50,13 +94,20 @@ pub(crate) fn time_bounds(cluster_time: TimestampMs) -> TimeBounds {
             let seconds = jump.ahead_ms / 1000;
             tracing::warn!(
                 seconds,
-                "the clock of this machine jumped; for an hour, what expires between the two times grants nothing"
+                "the clock of this machine jumped; until it agrees with the cluster's, or for an hour, what expires between \
+                 the two times grants nothing"
             );
+        } else if before.jump(reading).is_some() {
+            tracing::info!("this edge trusts its clock again");
         }
     }
-    TimeBounds::between(time, reading.wall)
+    result
 }
 
 fn read_clocks() -> ClockReading {
     ClockReading { elapsed: now(), wall: wall_time() }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -476,6 +476,7 @@ impl Upstream {
     }
 
     fn granted(&mut self, granted: &LeaseGranted) {
+        clock::hear_cluster_clock(granted.clock_ms);
         // The lease applies to the state after the received messages, so that state must be published first.
         self.publish_state();
         let shared = &self.shared;

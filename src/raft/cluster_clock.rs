@@ -1,6 +1,7 @@
 //! The time, as far as a majority of the voters agrees, and the time that a leader writes into a command.
 //!
-//! This guards against a minority of wrong clocks. Against a jump of all, each node reports only what it trusts (`node_clock`).
+//! This guards against a minority of wrong clocks. Against a jump of all, each node counts with the earlier of its two
+//! times (`node_clock`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,8 +67,7 @@ impl ClusterClock {
     /// times. A newly elected leader knows the times of a majority, which came with the votes. Older versions report no
     /// time, and set no bound.
     pub(crate) fn command_time(&self) -> TimestampMs {
-        // After a jump back, either time may be the wrong one, and only the later would stay in the log.
-        let own = self.own.now().min(self.own.wall());
+        let own = self.own.now();
         let now = monotonic();
         let mut noted = self.noted.lock();
         if noted.is_none_or(|noted| now.saturating_duration_since(noted.at) >= MAJORITY_TIME_LIFETIME) {

@@ -655,6 +655,8 @@ fn point_messages(golden: &mut Golden) {
     golden.message("point_report_requests", &[PointRequest::Silence { node_id: 3, at }, PointRequest::Shadows]);
     golden.message::<NodeSilence>("silence_reply", &Ok(timeout));
     golden.message("shadows_reply", &vec![7_u64]);
+    golden.message("clock_jumps_request", &PointRequest::ClockJumps);
+    golden.message("clock_jumps_reply", &vec![(7_u64, -2_i64)]);
 }
 
 /// `Compare`, `Discover` and `CopyNotice`, and the records of a fence.

@@ -1,10 +1,11 @@
-//! The time of one node: its wall clock, unless that has jumped ([`ClockGuard`]). The node reports this time to the
-//! others, so neither the log's time nor the end of a suspension follows a jump, even if all clocks make it. Either time may be
-//! the right one, so checks get both.
+//! The time of one node: its wall clock, unless that has jumped ([`ClockGuard`]). Then either time may be the right one, so
+//! checks get both, and all else the earlier: neither the log's time nor the end of a suspension follows a wrong clock, even if
+//! all clocks make the jump.
 //!
 //! A jump is followed once it has lasted an hour, an operator confirms it, or it turns out to be a correction: it ends at the
 //! time that most other voters trust. A doubt about a jump ahead is kept in a file, or a restart would take it for downtime.
-//! A node that was down during the jump takes the doubt over from a member that saw it.
+//! A node that was down during the jump takes the doubt over from a member that saw it, unless that was a *startup step*: NTP
+//! sets most clocks in the first minutes after a boot, and the nodes that start later have the right time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,13 @@ use crate::{blocking, codec};
 
 /// The file in the data folder that exists while a jump ahead is doubted.
 const JUMP_FILE: &str = "clock-jump";
+/// An empty file beside it, if that jump was a startup step.
+const STARTUP_STEP_FILE: &str = "clock-jump.startup";
+/// A startup step comes within this time after the start of the process.
+const STARTUP_PERIOD: Duration = Duration::from_secs(600);
+/// And is no larger than this. A clock that is further behind the log's time is followed at once, so a larger correction needs
+/// a longer downtime; a wrong time server is more likely.
+const MAX_STARTUP_STEP_MS: i64 = 31 * 86_400_000;
 /// The time between two looks at the clocks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A node may notice a jump so much later than it happened.
@@ -54,7 +62,15 @@ pub(crate) struct ClockReport {
     pub(crate) jump: Option<ClockJump>,
 }
 
-/// The clock of a node. As a [`WallClock`], it shows the trusted time.
+impl ClockReport {
+    /// The time that has passed by both the trusted time and the wall clock.
+    pub(crate) fn earliest(self) -> TimestampMs {
+        let jump = self.jump.filter(|_| !Mutant::DoubtEndsSuspensions.is_on());
+        TimestampMs(self.time.0.saturating_add_signed(jump.map_or(0, |jump| jump.ahead_ms.min(0))))
+    }
+}
+
+/// The clock of a node. As a [`WallClock`], it shows the earlier of the two times while it doubts a jump.
 pub(crate) struct NodeClock {
     wall: Arc<dyn WallClock>,
     begun: BootInstant,
@@ -62,6 +78,8 @@ pub(crate) struct NodeClock {
     file: PathBuf,
     /// Whether the process still believes its first reading only because it knew no other.
     is_unverified: AtomicBool,
+    /// Whether it has taken over a doubt, from the last process or a member, that was about no startup step.
+    has_inherited_doubt: AtomicBool,
 }
 
 impl NodeClock {
@@ -73,7 +91,9 @@ impl NodeClock {
         let reading = ClockReading { elapsed: Duration::ZERO, wall: wall.now() };
         let jump = saved.and_then(|saved| saved.at(reading.wall));
         let guard = jump.map_or(ClockGuard::new(reading), |jump| ClockGuard::doubting(reading, jump));
-        Self { wall, begun, guard: Mutex::new(guard), file, is_unverified: AtomicBool::new(jump.is_none()) }
+        let is_unverified = AtomicBool::new(jump.is_none());
+        let has_inherited_doubt = AtomicBool::new(jump.is_some() && !dir.join(STARTUP_STEP_FILE).exists());
+        Self { wall, begun, guard: Mutex::new(guard), file, is_unverified, has_inherited_doubt }
     }
 
     /// What the machine's clock shows, trusted or not.
@@ -83,12 +103,23 @@ impl NodeClock {
 
     /// The jump that is doubted now.
     pub(crate) fn jump(&self) -> Option<ClockJump> {
-        self.report().jump
+        self.observe().jump
     }
 
-    /// What this node tells the others.
-    pub(crate) fn report(&self) -> ClockReport {
+    fn observe(&self) -> ClockReport {
         self.with_guard(|guard, reading| ClockReport { time: guard.observe(reading), jump: guard.jump(reading) })
+    }
+
+    /// What this node tells the others. It leaves a startup step out, so that no version adopts that doubt.
+    pub(crate) fn report(&self) -> ClockReport {
+        let ClockReport { time, jump } = self.observe();
+        ClockReport { time, jump: jump.filter(|jump| !self.is_startup_step(*jump)) }
+    }
+
+    fn is_startup_step(&self, jump: ClockJump) -> bool {
+        (1..=MAX_STARTUP_STEP_MS).contains(&jump.ahead_ms)
+            && self.begun.age().saturating_sub(jump.lasted) < STARTUP_PERIOD
+            && !self.has_inherited_doubt.load(Ordering::Relaxed)
     }
 
     /// Takes over another member's doubt, if that is about a jump ahead to the time of this wall clock, and from before this
@@ -102,6 +133,7 @@ impl NodeClock {
                 && ClockGuard::agree(reading.wall, TimestampMs(time.0.saturating_add_signed(jump.ahead_ms)))
                 && self.is_unverified.swap(false, Ordering::Relaxed)
             {
+                self.has_inherited_doubt.store(true, Ordering::Relaxed);
                 *guard = ClockGuard::doubting(reading, jump);
             }
         });
@@ -132,8 +164,15 @@ impl NodeClock {
 
     /// Keeps a jump ahead for the next process, or removes what was kept.
     fn save(&self, jump: Option<ClockJump>) -> io::Result<()> {
+        let remove = |file: &Path| if file.exists() { std::fs::remove_file(file) } else { Ok(()) };
+        let mark = self.file.with_file_name(STARTUP_STEP_FILE);
+        if jump.is_some_and(|jump| self.is_startup_step(jump)) {
+            std::fs::write(&mark, [])?;
+        } else {
+            remove(&mark)?;
+        }
         let Some(ClockJump { ahead_ms, lasted }) = jump.filter(|jump| jump.ahead_ms > 0) else {
-            return if self.file.exists() { std::fs::remove_file(&self.file) } else { Ok(()) };
+            return remove(&self.file);
         };
         let to = TimestampMs(self.wall().0.saturating_sub(u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX)));
         let bytes = codec::encode(&SavedJump { to, ahead_ms });
@@ -149,7 +188,7 @@ impl NodeClock {
 
 impl WallClock for NodeClock {
     fn now(&self) -> TimestampMs {
-        self.with_guard(ClockGuard::observe)
+        self.observe().earliest()
     }
 
     fn bounds(&self) -> TimeBounds {
@@ -163,8 +202,8 @@ impl WallClock for NodeClock {
 fn jump_warning(jump: ClockJump, wall: TimestampMs) -> Warning {
     let direction = if jump.ahead_ms > 0 { "ahead" } else { "back" };
     WarningKind::ClockJumped.says(format_args!(
-        "the clock of this machine jumped {direction} by {} s, and shows {}; for another {} min, the node goes on \
-         with the time from before, and what expires between the two grants nothing. Correct the clock, or if it is right: \
+        "the clock of this machine jumped {direction} by {} s, and shows {}; for another {} min, the node takes both times \
+         for possible: what expires between the two grants nothing, and still restricts. Correct the clock, or if it is right: \
          quorate cluster confirm-time",
         jump.ahead_ms.unsigned_abs() / 1000,
         wall.to_rfc3339(),
@@ -281,6 +320,39 @@ mod tests {
         assert!(clock.follow_to(TimestampMs(LATER)) && shows(&clock, LATER));
         clock.save(clock.jump()).unwrap();
         assert!(shows(&start_at(LATER), LATER));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_what_has_passed_by_both_times_has_passed() {
+        let dir = tempfile::tempdir().unwrap();
+        for (from, to) in [(NOW, LATER), (LATER, NOW)] {
+            let dial = Arc::new(Dial(AtomicU64::new(from)));
+            let clock = NodeClock::open(Arc::clone(&dial) as _, dir.path());
+            dial.0.store(to, Ordering::Relaxed);
+            assert_eq!([clock.now().0, clock.report().earliest().0], [NOW; 2]);
+            assert_eq!(Mutant::DoubtEndsSuspensions.during(|| clock.now().0), from);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_startup_step_is_doubted_and_not_passed_on() {
+        const HOUR: u64 = 3_600_000;
+        for (after, step, is_passed_on) in
+            [(Duration::ZERO, HOUR, false), (STARTUP_PERIOD, HOUR, true), (Duration::ZERO, LATER, true)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let dial = Arc::new(Dial(AtomicU64::new(NOW)));
+            let open = || NodeClock::open(Arc::clone(&dial) as _, dir.path());
+            let mut clock = open();
+            tokio::time::advance(after).await;
+            dial.0.store(NOW + step, Ordering::Relaxed);
+            for process in 0..3 {
+                assert!(clock.jump().is_some());
+                assert_eq!(clock.report().jump.is_some(), is_passed_on, "{step} after {after:?}, process {process}");
+                clock.save(clock.jump()).unwrap();
+                clock = open();
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -53,33 +53,36 @@ impl PeerClocks {
 
     /// Passes on a jump that another member doubts. Comes before the message is acted on, so no answer has the doubted time.
     pub(crate) fn note_jump(&self, announcement: Option<&Announcement>) {
-        if let Some(said) = announcement.filter(|said| said.clock_jump_ms != 0)
-            && let Some(own) = self.own.get()
-        {
-            let jump =
-                ClockJump { ahead_ms: said.clock_jump_ms, lasted: Duration::from_millis(said.clock_jump_age_ms) };
-            own.adopt_doubt(ClockReport { time: TimestampMs(said.clock_ms), jump: Some(jump) });
+        if let Some(own) = self.own.get() {
+            own.adopt_doubt(report_of(announcement));
         }
     }
 
     /// Records the time that `node_id` reported in answer to a message sent at `asked`.
-    pub(crate) fn record_answer(&self, node_id: u64, asked: Instant, said: u64) {
+    pub(crate) fn record_answer(&self, node_id: u64, asked: Instant, announcement: Option<&Announcement>) {
+        let said = report_of(announcement);
         let now = monotonic();
         let mut heard = self.heard.lock();
         // This bounds their number by the number of nodes contacted within that time.
         heard.retain(|_, (asked, _)| now.saturating_duration_since(*asked) < CURRENT);
-        if said > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
-            heard.insert(node_id, (asked, TimestampMs(said)));
+        if said.time.0 > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
+            heard.insert(node_id, (asked, said.earliest()));
         }
     }
 
-    /// The recently reported times of the others.
+    /// The recently reported times of the others; of one that doubts a jump, the earlier of its two.
     pub(crate) fn heard(&self) -> BTreeMap<u64, TimestampMs> {
         let now = monotonic();
         let heard = self.heard.lock();
         let current = heard.iter().filter(|(_, (asked, _))| now.saturating_duration_since(*asked) < CURRENT);
         current.map(|(node_id, (_, said))| (*node_id, *said)).collect()
     }
+}
+
+fn report_of(announcement: Option<&Announcement>) -> ClockReport {
+    let Some(said) = announcement else { return ClockReport::default() };
+    let jump = ClockJump { ahead_ms: said.clock_jump_ms, lasted: Duration::from_millis(said.clock_jump_age_ms) };
+    ClockReport { time: TimestampMs(said.clock_ms), jump: (jump.ahead_ms != 0).then_some(jump) }
 }
 
 #[cfg(test)]
@@ -93,9 +96,19 @@ mod tests {
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the machine has run for so long");
         for (node_id, asked, said) in [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
         {
-            clocks.record_answer(node_id, asked, said);
+            clocks.record_answer(node_id, asked, Some(&Announcement { clock_ms: said, ..Announcement::default() }));
         }
         assert_eq!(clocks.heard(), BTreeMap::from([(1, TimestampMs(500)), (4, TimestampMs(7))]));
         assert_eq!(clocks.reported_time(), 0, "nobody has said which clock is this node's");
+    }
+
+    #[test]
+    fn of_a_member_in_doubt_the_earlier_time_counts() {
+        let clocks = PeerClocks::default();
+        for (node_id, clock_jump_ms) in [(1, 300), (2, -300), (3, i64::MIN)] {
+            let said = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };
+            clocks.record_answer(node_id, monotonic(), Some(&said));
+        }
+        assert_eq!(Vec::from_iter(clocks.heard().into_values()), [500, 200, 0].map(TimestampMs));
     }
 }

@@ -36,6 +36,8 @@ pub enum Mutant {
     FollowClockJump,
     /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
     DoubtKeepsGrants,
+    /// While a node doubts a jump back of its clock, suspensions end by the time from before alone.
+    DoubtEndsSuspensions,
     /// The log's time is set back by the clock of one node, whatever those of the other voters show.
     RepairByOneClock,
     /// A watch that resumes after a token skips the next index.
@@ -166,6 +168,7 @@ impl Mutant {
             "any-asker-counts" => Self::AnyAskerCounts,
             "follow-clock-jump" => Self::FollowClockJump,
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
+            "doubt-ends-suspensions" => Self::DoubtEndsSuspensions,
             "repair-by-one-clock" => Self::RepairByOneClock,
             "watch-off-by-one" => Self::WatchOffByOne,
             "trail-skips-entry" => Self::TrailSkipsEntry,

@@ -122,7 +122,8 @@ impl SuspensionService {
         const MESSAGE: &str =
             "nobody was suspended: the end of the suspension is in the past; name a later time, or none";
         check_reason(&terms.reason)?;
-        let now = self.backend.views()?.now();
+        // Not the log's time, which ends no suspension: it stays ahead after a wrong clock.
+        let now = self.backend.views()?.clock_time();
         if terms.until.is_some_and(|until| until <= now) {
             return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
         }

@@ -6,7 +6,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, Ran, SETTLE_LIMIT, Settings, create, eventually, fully, metric, run_at, touch};
+use crate::edges::process::Edge;
+use crate::harness::{
+    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, create, eventually, fully, metric, run_at, touch,
+};
 
 const SCHEMA: &str = "
 use expiration
@@ -16,6 +19,7 @@ definition document {
     relation banned: user with expiration
     permission view = viewer - banned
 }";
+const TWO_HOURS_MS: u64 = 2 * 3_600_000;
 const THREE_YEARS_MS: u64 = 3 * 365 * 86_400_000;
 /// Who may view while a jump of years is doubted: ann's grant may have ended, and bob's ban may not.
 const NOBODY: [&str; 0] = [];
@@ -190,6 +194,112 @@ async fn nodes_that_were_down_during_a_jump_adopt_the_doubt_of_one_that_saw_it()
     clocks.set(0..3, 0);
     all_warn(&cluster, &[]).await;
     assert_eq!(viewers(&cluster, 1).await, ["ann"]);
+}
+
+/// Waits until `node` doubts a jump of its clock.
+async fn doubts(cluster: &Cluster, node: usize) {
+    eventually("a doubt", SETTLE_LIMIT, async || {
+        let codes = cluster.status(node).await.warning_codes;
+        if codes.iter().any(|code| code == "CLOCK_JUMPED") { Ok(()) } else { Err(codes) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clocks_that_are_set_back_after_the_boot_end_no_suspension() {
+    let (mut cluster, clocks) = form(3, None).await;
+    done(&cluster, "subject suspend user:sue --until 30m --reason test").await;
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    // Each is held until all clocks are right, so no leader sees a wrong one.
+    for node in 0..3 {
+        clocks.set([node], TWO_HOURS_MS);
+        cluster.nodes[node].start().await;
+        clocks.set([node], 0);
+        doubts(&cluster, node).await;
+        cluster.nodes[node].inflict(Fault::Pause);
+    }
+    cluster.nodes.iter().for_each(|node| node.inflict(Fault::Resume));
+    write(&cluster).await;
+    done(&cluster, "subject suspend user:tom --until 30m --reason test").await;
+    // The end of this one shows that the leader has looked at the clocks.
+    eventually("a short suspension", SETTLE_LIMIT, async || {
+        let ran = quorate(&cluster, "subject suspend user:max --until 2s --reason test").await;
+        if ran.code == Some(0) { Ok(()) } else { Err(ran) }
+    })
+    .await;
+    let listed = eventually("it has ended", SETTLE_LIMIT, async || {
+        let listed = done(&cluster, "subject list").await.out;
+        if listed.contains("user:max") { Err(listed) } else { Ok(listed) }
+    })
+    .await;
+    assert!(listed.contains("user:sue") && listed.contains("user:tom"), "{listed}");
+    assert_eq!(viewers(&cluster, 0).await, NOBODY);
+    let read = done(&cluster, "relationship read --all").await.out;
+    assert!(read.contains("banned@user:bob"), "a ban that still holds is shown: {read}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_time_in_the_log_refuses_no_suspension() {
+    let (mut cluster, clocks) = form(1, None).await;
+    cluster.nodes[0].kill();
+    clocks.set([0], TWO_HOURS_MS);
+    cluster.nodes[0].start().await;
+    write(&cluster).await;
+    clocks.set([0], 0);
+    done(&cluster, "subject suspend user:bob --until 30m --reason test").await;
+    assert_eq!(viewers(&cluster, 0).await, NOBODY);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_after_the_boot_of_one_node_sets_no_other_back() {
+    let (mut cluster, clocks) = form(3, None).await;
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    // After ten minutes without power, the first clock is five minutes behind.
+    clocks.set([0], 300_000);
+    cluster.nodes[0].start().await;
+    clocks.set(0..3, 600_000);
+    doubts(&cluster, 0).await;
+    for node in [1, 2] {
+        cluster.nodes[node].start().await;
+    }
+    write(&cluster).await;
+    all_warn(&cluster, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_doubts() {
+    let (cluster, clocks) = form(3, None).await;
+    let (address, flags) = (&cluster.nodes[0].client_address, ["--client-key", "asks"]);
+    let home = Edge::follow(address, KEY, &flags).await.stop().await;
+    // The edge's clock is the fourth.
+    std::os::unix::fs::symlink(clocks.file(3), home.path().join("clock")).unwrap();
+    clocks.set([3], TWO_HOURS_MS);
+    let edge = Edge::in_folder(home, address, KEY, &flags).await.ready().await;
+    // Whether ann and bob may view, and the doubted jump in hours, as a node says that the edge is not connected to.
+    let settles_at = async |expected: (bool, bool, Option<i64>)| {
+        eventually(&format!("the edge is at {expected:?}"), SETTLE_LIMIT, async || {
+            let shown = done(&cluster, "edge status --json").await.out;
+            let mut points = shown.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+            let jump = points.find_map(|point| point["clock_jump_ms"].as_f64()).map(|ms| (ms / 3.6e6).round() as i64);
+            let (ann, bob) =
+                (edge.allows("document:plan#view@user:ann").await, edge.allows("document:plan#view@user:bob").await);
+            if (ann, bob, jump) == (Ok(expected.0), Ok(expected.1), expected.2) {
+                Ok(())
+            } else {
+                Err((ann, bob, shown))
+            }
+        })
+        .await;
+    };
+    settles_at((false, true, None)).await;
+    clocks.set([3], 0);
+    settles_at((true, false, None)).await;
+
+    clocks.set(0..4, TWO_HOURS_MS);
+    all_warn(&cluster, &["CLOCK_JUMPED"]).await;
+    settles_at((false, false, Some(2))).await;
+    done(&cluster, "cluster confirm-time").await;
+    settles_at((false, true, None)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -75,7 +75,7 @@ impl Point {
                             (state.speaks && state.registered_at > 0, state.confirmed)
                         };
                         if speaks {
-                            say(&words, Word::Renew(RenewLease { number: 1, confirmed })).await;
+                            say(&words, Word::Renew(RenewLease { number: 1, confirmed, clock_jump_ms: 0 })).await;
                         }
                     }
                 }

@@ -184,7 +184,7 @@ impl Process {
 
     fn renew(&self, to: (usize, &mpsc::UnboundedSender<PointMessage>)) {
         let number = self.point.renew(self.now());
-        self.say(to, PointMessage::Renew { number, confirmed: self.point.confirmed() });
+        self.say(to, PointMessage::Renew { number, confirmed: self.point.confirmed(), clock_jump_ms: 0 });
     }
 
     fn register(&self, to: (usize, &mpsc::UnboundedSender<PointMessage>)) {

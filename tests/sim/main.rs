@@ -40,6 +40,7 @@ mod trace;
 mod volumes;
 mod watcher;
 mod workload;
+mod wrong_boots;
 
 use std::process::ExitCode;
 

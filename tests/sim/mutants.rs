@@ -8,7 +8,7 @@ use crate::seeds::Processes;
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
-const MUTANTS: [(&str, &str); 20] = [
+const MUTANTS: [(&str, &str); 21] = [
     ("fence-in-memory", "lost entries fence a node"),
     ("copies-take-part", "a member is one process"),
     ("remove-early", "nothing too early"),
@@ -17,6 +17,7 @@ const MUTANTS: [(&str, &str); 20] = [
     ("remove-told-twice", "watch completeness"),
     ("follow-clock-jump", "a jump leaves nothing behind"),
     ("doubt-keeps-grants", "no new enemy"),
+    ("doubt-ends-suspensions", "a doubt ends no suspension"),
     ("confirm-waits-for-disk", "reads need no disk"),
     ("no-quorum", "no new enemy"),
     ("foreign-store", "stores apart"),

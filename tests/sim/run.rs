@@ -236,6 +236,12 @@ impl World {
             if let Some(members) = self.settled_members() {
                 self.repair_time(&clients, members);
             }
+        } else if !has_local_reads && self.net.random(|rng| rng.random_bool(0.5)) {
+            self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());
+            if let Some(members) = self.settled_members() {
+                let level = members[0].1.settings().level;
+                self.boot_with_wrong_clocks(&clients, members.into_iter().map(|(node, _)| node).collect(), level);
+            }
         }
     }
 

@@ -207,7 +207,9 @@ fn to_word(request: wire::FollowRequest) -> Result<PointMessage, Error> {
             is_shadow: point.shadow,
             max_staleness: NonZeroU64::new(point.max_staleness_ms).map(|age| Duration::from_millis(age.get())),
         })),
-        Some(Word::Renew(renew)) => Ok(PointMessage::Renew { number: renew.number, confirmed: renew.confirmed }),
+        Some(Word::Renew(wire::RenewLease { number, confirmed, clock_jump_ms })) => {
+            Ok(PointMessage::Renew { number, confirmed, clock_jump_ms })
+        }
         Some(Word::Confirm(confirm)) => Ok(PointMessage::Confirm(confirm.confirmed)),
         Some(Word::Leave(wire::LeavePoints {})) => Ok(PointMessage::Leave),
         Some(Word::Scope(_)) => Err(Error::new(ErrorCode::InvalidArgument, SECOND)),
@@ -238,10 +240,11 @@ fn from_event(event: PointEvent) -> wire::FollowResponse {
             let max_staleness_ms = max_staleness.map_or(0, millis);
             Message::Registered(wire::Registered { instance, registered_at: at.index(), lease_ms, max_staleness_ms })
         }
-        PointEvent::Granted { number, fresh, ceiling } => {
+        PointEvent::Granted { number, fresh, ceiling, clock } => {
             let (fresh_index, age_ms) = fresh.map_or((0, 0), |(index, age)| (index.index(), millis(age) + 1));
             let ceiling_ms = ceiling.map_or(0, millis);
-            Message::Granted(wire::LeaseGranted { number, lease_ms: 0, fresh_index, age_ms, ceiling_ms })
+            let clock_ms = clock.map_or(0, |time| time.0);
+            Message::Granted(wire::LeaseGranted { number, lease_ms: 0, fresh_index, age_ms, ceiling_ms, clock_ms })
         }
         PointEvent::Modes(modes) => Message::Modes(from_modes(&modes)),
         PointEvent::Floors(floors) => Message::Floors(wire::PointFloors {
@@ -299,6 +302,7 @@ fn from_status(point: PointStatus) -> wire::PointStatus {
         max_staleness_ms: point.max_staleness.map_or(0, millis),
         node: point.state.node,
         shadow: point.is_shadow,
+        clock_jump_ms: point.clock_jump_ms,
     }
 }
 

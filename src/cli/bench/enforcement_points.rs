@@ -123,7 +123,7 @@ impl SimulatedPoint {
                 message = told.message() => message?,
                 _ = renewals.tick(), if is_registered => {
                     number += 1;
-                    send(&words, Word::Renew(RenewLease { number, confirmed: index })).await?;
+                    send(&words, Word::Renew(RenewLease { number, confirmed: index, clock_jump_ms: 0 })).await?;
                     continue;
                 }
                 () = self.end.cancelled() => break,

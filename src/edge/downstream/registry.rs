@@ -11,6 +11,7 @@ use quorate_core::model::{Error, ErrorCode, PointName, limits};
 use quorate_core::schema::{PointLimits, Question};
 use quorate_wire::quorate::v1::{LeaseGranted, PointStatus};
 
+use crate::clock;
 use crate::shared::Shared;
 
 /// A registered follower.
@@ -25,6 +26,8 @@ pub(super) struct DownstreamEdge {
     pub(super) max_staleness: Option<Duration>,
     /// Whether it is in shadow by itself.
     pub(super) is_shadow: bool,
+    /// The jump of its clock that it doubts; 0 for none.
+    pub(super) clock_jump_ms: i64,
 }
 
 /// All followers, by instance.
@@ -139,7 +142,14 @@ impl Registry {
         let fresh = shared.staleness.latest();
         let (fresh_index, age_ms) = fresh.map_or((0, 0), |fresh| (fresh.index, millis(fresh.age(now)) + 1));
         let lease_ms = u32::try_from(millis(lease)).unwrap_or_default();
-        Some(LeaseGranted { number, lease_ms, fresh_index, age_ms, ceiling_ms: millis(shared.ceiling()) })
+        let (ceiling_ms, clock_ms) = (millis(shared.ceiling()), clock::cluster_clock_ms());
+        Some(LeaseGranted { number, lease_ms, fresh_index, age_ms, ceiling_ms, clock_ms })
+    }
+
+    pub(super) fn record_clock_jump(&mut self, instance: u64, clock_jump_ms: i64) {
+        if let Some(member) = self.members.get_mut(&instance) {
+            member.clock_jump_ms = clock_jump_ms;
+        }
     }
 
     pub(super) fn forget(&mut self, instance: u64, now: Duration) {
@@ -162,6 +172,7 @@ impl Registry {
                 fenced: false,
                 node: 0,
                 shadow: member.is_shadow,
+                clock_jump_ms: member.clock_jump_ms,
                 max_staleness_ms: member
                     .max_staleness
                     .map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),

@@ -340,6 +340,7 @@ impl ConfirmationReceiver {
             }
             (Some(FollowerMessage::Renew(renew)), Some((instance, at))) => {
                 registry.confirm(&point, instance, renew.confirmed);
+                registry.record_clock_jump(instance, renew.clock_jump_ms);
                 let granted = registry.grant(&point, instance, at, renew.number, &shared, now);
                 if granted.is_none() && !registry.relay.is_registered(instance, at) {
                     self.registered = None;
@@ -384,7 +385,8 @@ impl ConfirmationReceiver {
         let questions = Arc::clone(&self.follow.questions);
         let key_limits = &self.follow.key_limits;
         let key = Arc::clone(&key_limits.key);
-        let member = DownstreamEdge { name: PointName::new(&name)?, version, questions, key, max_staleness, is_shadow };
+        let name = PointName::new(&name)?;
+        let member = DownstreamEdge { name, version, questions, key, max_staleness, is_shadow, clock_jump_ms: 0 };
         let mut registry = self.shared.downstream.registry();
         let point = self.shared.point.load();
         let at = registry.register(&point, instance, member, successor_of, key_limits, clock::now())?;

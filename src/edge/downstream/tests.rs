@@ -212,7 +212,7 @@ async fn an_index_is_confirmed_when_those_below_have_it() {
     lower.say(Word::Register(register)).await;
     let registered = lower.hear(|answer| if let Message::Registered(it) = answer { Some(it) } else { None }).await;
     assert_eq!((registered.registered_at, registered.lease_ms), (5, 30_000));
-    lower.say(Word::Renew(RenewLease { number: 1, confirmed: 5 })).await;
+    lower.say(Word::Renew(RenewLease { number: 1, confirmed: 5, clock_jump_ms: 0 })).await;
     let granted = lower.hear(|answer| if let Message::Granted(it) = answer { Some(it) } else { None }).await;
     assert!(granted.lease_ms > registered.lease_ms && granted.lease_ms <= 60_000, "{granted:?}");
 

@@ -44,6 +44,8 @@ struct LocalPoint {
     is_gone: bool,
     /// Whether it is in shadow by itself.
     is_shadow: bool,
+    /// The jump of its clock that it doubts; 0 for none.
+    clock_jump_ms: i64,
 }
 
 impl LocalPoint {
@@ -68,6 +70,12 @@ impl LocalPoints {
     /// The points that are in shadow by themselves.
     pub(super) fn shadows(&self) -> Vec<u64> {
         self.points.lock().iter().filter(|(_, known)| known.is_shadow).map(|(instance, _)| *instance).collect()
+    }
+
+    /// The points that doubt a jump of their clock, each with that jump.
+    pub(super) fn clock_jumps(&self) -> Vec<(u64, i64)> {
+        let points = self.points.lock();
+        points.iter().map(|(instance, known)| (*instance, known.clock_jump_ms)).filter(|(_, jump)| *jump != 0).collect()
     }
 
     /// Informs the points of the revisions that writes wait for. Returns their confirmations as soon as all have
@@ -178,7 +186,9 @@ impl PointConnection {
             let confirmed = known.get(&instance).map_or(0, |known| known.account.lock().confirmed());
             account.lock().confirm(confirmed);
             let account = Arc::clone(&account);
-            known.insert(instance, LocalPoint { store, account, is_scoped, connection, is_gone: false, is_shadow });
+            let point =
+                LocalPoint { store, account, is_scoped, connection, is_gone: false, is_shadow, clock_jump_ms: 0 };
+            known.insert(instance, point);
         });
         Self { points, store, instance, registered_at, account, connection }
     }
@@ -193,6 +203,13 @@ impl PointConnection {
         drop(told);
         if is_more {
             self.points.here.moved();
+        }
+    }
+
+    /// Records the jump of its clock that the point doubts; 0 for none.
+    pub fn record_clock_jump(&self, clock_jump_ms: i64) {
+        if let Some(known) = self.points.here.points.lock().get_mut(&self.instance) {
+            known.clock_jump_ms = clock_jump_ms;
         }
     }
 
@@ -269,6 +286,7 @@ mod tests {
             connection: 1,
             is_gone: false,
             is_shadow: false,
+            clock_jump_ms: 0,
         };
         here.points.lock().insert(1, known);
         let mut awaited = here.awaited();

@@ -73,6 +73,7 @@ impl EnforcementPoints {
             PointRequest::Applied { at, timeout } => codec::encode(&self.has_applied(at, monotonic() + timeout).await),
             PointRequest::Silence { node_id, at } => codec::encode(&self.silence(node_id, at).await),
             PointRequest::Shadows => codec::encode(&self.here.shadows()),
+            PointRequest::ClockJumps => codec::encode(&self.here.clock_jumps()),
         }
     }
 

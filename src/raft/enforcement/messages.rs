@@ -54,6 +54,9 @@ pub(crate) enum PointRequest {
     /// To any node that supports the same level: report which of its points are in shadow by themselves. The answer is a
     /// list of instance numbers.
     Shadows,
+    /// To any node: report which of its points doubt a jump of their clock. The answer is a list of instance numbers, each
+    /// with the jump in milliseconds. Earlier versions refuse the question.
+    ClockJumps,
 }
 
 /// A point's request for a lease.

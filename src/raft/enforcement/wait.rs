@@ -1,7 +1,7 @@
 //! Lets a write wait for the enforcement points, on whichever node it arrived: the leader reports which points are
 //! missing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -92,17 +92,27 @@ impl EnforcementPoints {
     }
 
     /// The points that are in shadow by themselves, here and at those of `nodes` that answer.
-    pub async fn shadows(&self, nodes: BTreeSet<u64>) -> BTreeSet<u64> {
+    pub async fn shadows(&self, nodes: &BTreeSet<u64>) -> BTreeSet<u64> {
+        self.ask_others(nodes, &PointRequest::Shadows).await.into_iter().chain(self.here.shadows()).collect()
+    }
+
+    /// The same for the points that doubt a jump of their clock, each with that jump in milliseconds.
+    pub async fn clock_jumps(&self, nodes: &BTreeSet<u64>) -> BTreeMap<u64, i64> {
+        self.ask_others(nodes, &PointRequest::ClockJumps).await.into_iter().chain(self.here.clock_jumps()).collect()
+    }
+
+    /// Joins the lists with which the other `nodes` answer.
+    async fn ask_others<T: DeserializeOwned>(&self, nodes: &BTreeSet<u64>, request: &PointRequest) -> Vec<T> {
         let me = self.peers.me().node_id;
-        let others = nodes.into_iter().filter(|node_id| *node_id != me && !self.lacks_reports(*node_id));
+        let others = nodes.clone().into_iter().filter(|node_id| *node_id != me && !self.lacks_reports(*node_id));
         let answers = others.map(|node_id| async move {
             let address = self.leader.address_of(node_id)?.peer;
-            let asked = codec::encode(&PointRequest::Shadows);
+            let asked = codec::encode(request);
             // A follower may not know the version of another one, and the refusal of an earlier version is no failure.
             let reply = self.peers.ask(Rpc::Points, &address, node_id, MessageKind::Points, asked, REQUEST_TIMEOUT);
-            codec::decode::<Vec<u64>>(&reply.await.ok()?.payload).ok()
+            codec::decode::<Vec<T>>(&reply.await.ok()?.payload).ok()
         });
-        join_all(answers).await.into_iter().flatten().flatten().chain(self.here.shadows()).collect()
+        join_all(answers).await.into_iter().flatten().flatten().collect()
     }
 
     /// Removes a point unless it has a lease, which shows that it still runs.

@@ -323,7 +323,7 @@ impl Peers {
         self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
         self.disks.record(to, reply.announcement.as_ref().is_some_and(|said| said.below_reserve));
         self.clocks.note_jump(reply.announcement.as_ref());
-        self.clocks.record_answer(to, asked, reply.announcement.map_or(0, |said| said.clock_ms));
+        self.clocks.record_answer(to, asked, reply.announcement.as_ref());
         reply.payload
     }
 
@@ -336,6 +336,12 @@ impl Peers {
     pub(crate) async fn ask_process(&self, address: &str, to: u64, timeout: Duration) -> Result<u64, CallError> {
         let reply = self.ask_at(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await?;
         Ok(reply.announcement.map_or(0, |said| said.process))
+    }
+
+    /// Whether the program at `address` shows by `deadline` that it is neither a node nor a proxy in front of one.
+    pub(crate) async fn is_foreign_server(&self, address: &str, deadline: Instant) -> bool {
+        let asked = self.transport.is_foreign_server(address);
+        monotonic() < deadline && tokio::time::timeout_at(deadline.into(), asked).await.unwrap_or(false)
     }
 
     /// Returns once the connection to the member at `address` has ended.

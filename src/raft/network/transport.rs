@@ -133,6 +133,11 @@ pub trait Transport: Send + Sync + 'static {
         std::future::pending().boxed()
     }
 
+    /// Whether the program at `address` is surely neither a node nor a proxy in front of one.
+    fn is_foreign_server<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, bool> {
+        std::future::ready(false).boxed()
+    }
+
     /// The stream that carries [`Rpc::Raft`] to `address` now, if one is open, and the node has said on it that it keeps the
     /// order of appends.
     fn ordered_stream(&self, _address: &str) -> Option<Arc<dyn OrderedStream>> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use quorate_consistency::{Requirement, Zookie, ZookieOrigin, await_stable};
 use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
@@ -60,6 +60,8 @@ pub struct PointStatus {
     pub max_staleness: Option<Duration>,
     /// Whether it is in shadow by itself, as far as its node says.
     pub is_shadow: bool,
+    /// The jump of its clock that it doubts, as far as its node says; 0 for none.
+    pub clock_jump_ms: i64,
     /// What the leader knows about it.
     pub state: PointState,
 }
@@ -151,7 +153,7 @@ impl EnforcementService {
             let states: BTreeMap<u64, PointState> =
                 points.survey(call.store, call.deadline).await?.into_iter().collect();
             let nodes = states.values().map(|state| state.node).collect();
-            let shadows = points.shadows(nodes).await;
+            let (shadows, clock_jumps) = join(points.shadows(&nodes), points.clock_jumps(&nodes)).await;
             let status = |(instance, point): (u64, &Arc<PointRecord>)| PointStatus {
                 name: point.name.clone(),
                 instance,
@@ -161,6 +163,7 @@ impl EnforcementService {
                 fenced: point.given_up_at.is_some(),
                 max_staleness: table.max_staleness(instance),
                 is_shadow: shadows.contains(&instance),
+                clock_jump_ms: clock_jumps.get(&instance).copied().unwrap_or(0),
                 state: states.get(&instance).copied().unwrap_or_default(),
             };
             let mut points: Vec<PointStatus> = registered.into_iter().map(status).collect();

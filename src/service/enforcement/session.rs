@@ -114,10 +114,11 @@ impl PointSession {
     async fn handle(&mut self, incoming: PointMessage, renewals: &mut Renewals) -> Result<Option<PointEvent>, Error> {
         match incoming {
             PointMessage::Register(point) => self.register(point).await.map(Some),
-            PointMessage::Renew { number, confirmed } => {
+            PointMessage::Renew { number, confirmed, clock_jump_ms } => {
                 let connected = self.connected.borrow().clone().filter(|_| renewals.len() < RENEWALS);
                 if let Some(connected) = connected {
                     connected.confirm(confirmed);
+                    connected.record_clock_jump(clock_jump_ms);
                     let views = Arc::clone(self.backend.views()?);
                     let store = self.call.store;
                     let max_staleness = self.max_staleness;
@@ -151,8 +152,11 @@ impl PointSession {
                                 again";
         match renewed {
             RenewalResult::Granted => {
-                let ceiling = self.backend.views().ok().map(|views| views.ceiling());
-                Some(PointEvent::Granted { number, fresh: self.fresh(), ceiling })
+                let views = self.backend.views().ok();
+                let ceiling = views.map(|views| views.ceiling());
+                // If all clocks have jumped, this one must not confirm the point's.
+                let clock = views.map(|views| views.time_bounds()).filter(|now| now.is_exact()).map(|now| now.earliest);
+                Some(PointEvent::Granted { number, fresh: self.fresh(), ceiling, clock })
             }
             RenewalResult::GivenUp => {
                 self.is_refused = true;

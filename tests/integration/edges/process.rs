@@ -45,6 +45,8 @@ impl Edge {
         command.args(["edge", "run", "--exit-with-parent", "--name", "beside", "--listen", "127.0.0.1:0"]);
         command.args(["--question", "document#view", "--endpoint", endpoint, "--key", key]).args(flags);
         command.arg("--folder").arg(home.path().join("copy")).arg("--rules").arg(home.path().join("rules.toml"));
+        // With this file, a test sets the edge's clock ahead.
+        command.envs(Some(("QUORATE_CLOCK_AHEAD_FILE", home.path().join("clock"))).filter(|(_, file)| file.exists()));
         let create = |name: &str| File::create(home.path().join(name)).expect("writable");
         let process = command.stdin(Stdio::piped()).stdout(create("out")).stderr(create("log")).spawn();
         let mut edge = Self {

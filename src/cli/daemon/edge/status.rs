@@ -17,7 +17,8 @@ Examples:
 
 LAG is the number of log entries that a point has not confirmed. A fenced point allows nothing, and no write waits \
 for it. Nor does a write wait for an unawaited point, which keeps answering without the cluster, from data up to the \
-age shown. The gateways of a point in the state shadow let requests pass, whatever it decides.";
+age shown. The gateways of a point in the state shadow let requests pass, whatever it decides. While a point doubts \
+a jump of its clock, what expires between the two times grants nothing there.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -75,9 +76,13 @@ fn state(point: &PointStatus) -> &'static str {
 fn status(point: &PointStatus) -> String {
     let state = state(point);
     let shadow = if point.shadow && state != "shadow" { ", shadow" } else { "" };
+    let doubt = match point.clock_jump_ms {
+        0 => String::new(),
+        jump => format!(", doubts a clock jump of {:+}s", jump / 1000),
+    };
     match state {
-        "unawaited" => format!("unawaited {:?}{shadow}", Duration::from_millis(point.max_staleness_ms)),
-        other => format!("{other}{shadow}"),
+        "unawaited" => format!("unawaited {:?}{shadow}{doubt}", Duration::from_millis(point.max_staleness_ms)),
+        other => format!("{other}{shadow}{doubt}"),
     }
 }
 
@@ -101,6 +106,7 @@ fn to_json(point: &PointStatus, index: u64) -> Value {
         "lag": lag(point, index),
         "lease_left_ms": point.lease_left_ms,
         "max_staleness_ms": Some(point.max_staleness_ms).filter(|age| *age > 0),
+        "clock_jump_ms": Some(point.clock_jump_ms).filter(|jump| *jump != 0),
         "registered_at": point.registered_at,
         "node": point.node,
         "version": point.version,
@@ -144,6 +150,8 @@ mod tests {
         let expected = [("enforcing", Some(2)), ("silent", Some(2)), ("fenced", None), ("unawaited", Some(2))];
         assert_eq!(shown, expected);
         assert_eq!([&point, &unawaited].map(status), ["enforcing", "unawaited 60s"]);
+        let doubting = PointStatus { clock_jump_ms: -7_200_000, ..point.clone() };
+        assert_eq!(status(&doubting), "enforcing, doubts a clock jump of -7200s");
         let in_shadow = [point, unawaited].map(|point| status(&PointStatus { shadow: true, ..point }));
         assert_eq!(in_shadow, ["shadow", "unawaited 60s, shadow"]);
         assert_eq!(parse_instance("9f2c0a1b00c0ffee"), Ok(0x9f2c_0a1b_00c0_ffee));
