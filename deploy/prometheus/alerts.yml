@@ -190,11 +190,13 @@ groups:
           summary: "Relationships expire faster than they are removed."
           runbook_url: docs/runbook.md#expired-relationships-wait-for-removal
       - alert: QuorateDiskFillsUp
-        expr: quorate_disk_bytes{part="free"} / ignoring (part) quorate_disk_bytes{part="total"} < 0.15
+        expr: >-
+          quorate_disk_bytes{part="free"} / ignoring (part) quorate_disk_bytes{part="total"} < 0.15
+          or quorate_disk_inodes{part="free"} / ignoring (part) quorate_disk_inodes{part="total"} < 0.15
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Less than 15% of the disk of {{ $labels.instance }} is free."
+          summary: "Less than 15% of the bytes or inodes on the disk of {{ $labels.instance }} is free."
           runbook_url: docs/runbook.md#a-disk-is-full
       - alert: QuorateDiskBelowReserve
         expr: quorate_disk_below_reserve == 1

@@ -224,13 +224,14 @@ fn size_of(dir: &Path) -> u64 {
 /// Updates the metrics of the disk with this folder; not in a simulation, which has none.
 fn measure_disk(dir: &Path) {
     let Ok(disk) = rustix::fs::statvfs(dir) else { return };
-    for (part, blocks) in [("free", disk.f_bavail), ("total", disk.f_blocks)] {
+    for (part, blocks, inodes) in [("free", disk.f_bavail, disk.f_favail), ("total", disk.f_blocks, disk.f_files)] {
+        METRICS.disk_inodes.get_or_create(&PartLabels { part }).set(gauge(inodes));
         METRICS.disk_bytes.get_or_create(&PartLabels { part }).set(gauge(blocks.saturating_mul(disk.f_frsize)));
     }
 }
 
-fn gauge(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
+fn gauge(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

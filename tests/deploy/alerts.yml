@@ -41,7 +41,22 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, instance: a }
             exp_annotations:
-              summary: Less than 15% of the disk of a is free.
+              summary: Less than 15% of the bytes or inodes on the disk of a is free.
+              runbook_url: docs/runbook.md#a-disk-is-full
+  # One disk has few inodes left, and the other has no limit.
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_disk_inodes{instance="a",part="total"}', values: "1000x100" }
+      - { series: 'quorate_disk_inodes{instance="a",part="free"}', values: "100x100" }
+      - { series: 'quorate_disk_inodes{instance="b",part="total"}', values: "0x100" }
+      - { series: 'quorate_disk_inodes{instance="b",part="free"}', values: "0x100" }
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: QuorateDiskFillsUp
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: a }
+            exp_annotations:
+              summary: Less than 15% of the bytes or inodes on the disk of a is free.
               runbook_url: docs/runbook.md#a-disk-is-full
   # Rows that a source has no longer, as all nodes say it.
   - interval: 15s

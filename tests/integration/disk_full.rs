@@ -19,7 +19,8 @@ struct SmallDisks(RefCell<Vec<PathBuf>>);
 impl SmallDisks {
     fn mount(&self, at: &Path) -> bool {
         fs::create_dir_all(at).expect("the test's folder is writable");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=32m", "none"]).arg(at).output();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=32m,nr_inodes=1000", "none"]).arg(at).output();
         self.0.borrow_mut().push(at.to_owned());
         mounted.is_ok_and(|ended| ended.status.success())
     }
@@ -151,4 +152,23 @@ async fn a_node_that_filled_its_disk_starts_again_on_it() {
         client.write([delete("document:plan#viewer@user:tom")]).await.expect("a deletion");
         assert!(!may_view(&client, "tom").await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_without_inodes_is_warned_of() {
+    let Some((cluster, _disks)) = SmallDisks::cluster(1).await else { return };
+    let foreign = cluster.nodes[0].data.join("foreign");
+    fs::create_dir(&foreign).unwrap();
+    let warns = async |expected: &[&str]| {
+        eventually(&format!("the node warns of {expected:?}"), SETTLE_LIMIT, async || {
+            let status = cluster.status(0).await;
+            if status.warning_codes == expected { Ok(status.warnings.join("\n")) } else { Err(status.warnings) }
+        })
+        .await
+    };
+    let created = (0..1000).take_while(|name| File::create(foreign.join(name.to_string())).is_ok()).count();
+    let warning = warns(&["DISK_FULL"]).await;
+    assert!(created < 1000 && warning.contains("inodes free of 1000"), "{created}: {warning}");
+    fs::remove_dir_all(&foreign).unwrap();
+    warns(&[]).await;
 }

@@ -16,6 +16,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::scrub::{database_files, is_write_ahead_log};
 
 const NAME: &str = "ballast";
+/// How far it grows with the write-ahead logs: a database flushes when they have this size.
+pub(super) const MAX_GROWTH_BYTES: u64 = 256 << 20;
 /// The room beyond the write-ahead logs, for a node to work in after such a start: little while the disk is far from full,
 /// since every copy of the data folder has it too.
 const MIN_SLACK_BYTES: u64 = 4 << 20;

@@ -18,7 +18,7 @@ use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use tokio::sync::watch;
 
-use super::ballast::Ballast;
+use super::ballast::{Ballast, MAX_GROWTH_BYTES};
 use super::space_of;
 use crate::network::Peers;
 use crate::tasks;
@@ -26,8 +26,10 @@ use crate::{AppliedMark, blocking};
 
 /// A larger disk has the reserve of one of this size: what writes and compactions need does not grow with it.
 const MAX_COUNTED_BYTES: u64 = 100 << 30;
-/// The smallest reserve, unless that is more than half of the disk: the databases must be able to flush their buffers.
-const MIN_RESERVE_BYTES: u64 = 256 << 20;
+/// The room that the databases need to flush their buffers.
+const FLUSH_BYTES: u64 = 256 << 20;
+/// The smallest reserve, unless that is more than half of the disk. The ballast grows into it with the write-ahead logs.
+const MIN_RESERVE_BYTES: u64 = FLUSH_BYTES + MAX_GROWTH_BYTES;
 /// The free space is measured after each entry, but not more often than this; and without entries, at the longer interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
@@ -171,7 +173,7 @@ mod tests {
     #[test]
     fn the_reserve_is_a_share_within_bounds() {
         let mib = |total: u64, percent| reserve_bytes(total << 20, percent) >> 20;
-        assert_eq!([mib(24, 5), mib(1024, 5), mib(10_000, 5), mib(4 << 20, 5)], [12, 256, 500, 5 << 10]);
+        assert_eq!([mib(24, 5), mib(2048, 5), mib(20_000, 5), mib(4 << 20, 5)], [12, 512, 1000, 5 << 10]);
         assert_eq!([mib(10_000, 20), mib(24, 0)], [2000, 0]);
     }
 

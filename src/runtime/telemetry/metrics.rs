@@ -218,6 +218,8 @@ pub struct Metrics {
     pub store_bytes: Family<PartLabels, Gauge>,
     /// Bytes of the disk with the data folder.
     pub disk_bytes: Family<PartLabels, Gauge>,
+    /// Its inodes.
+    pub disk_inodes: Family<PartLabels, Gauge>,
     /// Relationships that the graph in memory holds.
     pub graph_relationships: Gauge,
     /// 1 while no snapshot can be made.
@@ -297,6 +299,7 @@ impl Metrics {
             state_age: Seconds::default(),
             store_bytes: Family::default(),
             disk_bytes: Family::default(),
+            disk_inodes: Family::default(),
             graph_relationships: Gauge::default(),
             snapshot_failing: Gauge::default(),
             disk_below_reserve: Gauge::default(),
@@ -364,6 +367,7 @@ impl Metrics {
         r.register_with_unit("state_age", age, Unit::Seconds, self.state_age.clone());
         r.register_with_unit("store", "Sizes of the store's parts", Unit::Bytes, self.store_bytes.clone());
         r.register_with_unit("disk", "Space on the disk with the data folder", Unit::Bytes, self.disk_bytes.clone());
+        r.register("disk_inodes", "Inodes of the disk with the data folder", self.disk_inodes.clone());
         let failing = "1 while no snapshot can be created, so that the log grows";
         let held = "Relationships that the graph in memory holds";
         r.register("graph_relationships", held, self.graph_relationships.clone());
@@ -679,6 +683,7 @@ mod tests {
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));
         drop(METRICS.store_bytes.get_or_create(&PartLabels { part: "files" }));
         drop(METRICS.disk_bytes.get_or_create(&PartLabels { part: "free" }));
+        drop(METRICS.disk_inodes.get_or_create(&PartLabels { part: "free" }));
         drop(METRICS.connections.get_or_create(&ConnectionLabels { listener: "client" }));
         drop(METRICS.connections_ended.get_or_create(&ConnectionEndLabels { listener: "client", reason: "full" }));
         drop(METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "watches" }));

@@ -12,7 +12,7 @@ use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision};
 use quorate_raft::{
     FeatureLevel, Fence, NodeIdentity, Replica, ReplicaStatus, Role, SourceSummary, SupportedLevels, disk_warning_bytes,
 };
-use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, Warning, WarningKind};
+use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress,
     JoinStage, LocalReadStatus, MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState,
@@ -378,6 +378,8 @@ pub(super) fn own_status(node: &Node) -> ClusterStatus {
             .warnings
             .extend(DiskSpace::measure_data_folder().and_then(|disk| nearly_full(disk, node.disk_reserve_percent())));
     }
+    let inodes = |part| METRICS.disk_inodes.get(&PartLabels { part }).map_or(0, |gauge| gauge.get());
+    status.warnings.extend(few_inodes(inodes("free"), inodes("total")));
     if METRICS.trail.failing.get() > 0 {
         status.warnings.push(WarningKind::AuditFails.says("the trail of changes cannot be written: the log says why"));
     }
@@ -394,6 +396,17 @@ fn nearly_full(DiskSpace { free_bytes, total_bytes }: DiskSpace, reserve_percent
         let free = free_bytes >> 20;
         let total = total_bytes >> 20;
         WarningKind::DiskFull.says(format!("the disk with the data folder has {free} MiB free of {total}: make room"))
+    })
+}
+
+/// The warning for a disk with less than a tenth of its inodes left, unless those are plenty. Without a limit, `total` is 0.
+fn few_inodes(free: i64, total: i64) -> Option<Warning> {
+    const PLENTY: i64 = 100_000;
+    (free < PLENTY.min(total / 10)).then(|| {
+        WarningKind::DiskFull.says(format!(
+            "the disk with the data folder has {free} inodes free of {total} (`df -i`): remove files outside that folder. \
+             Without inodes, a node can neither flush its data nor start"
+        ))
     })
 }
 
@@ -496,10 +509,19 @@ mod tests {
     fn a_disk_is_warned_of_when_little_of_it_is_left() {
         let warns =
             |free: u64, total: u64| nearly_full(DiskSpace { free_bytes: free << 20, total_bytes: total << 20 }, 5);
-        // The reserves are 256 MiB and 5 GiB.
-        assert_eq!((warns(306, 1_000), warns(10_240, 1_000_000)), (None, None));
+        // The reserves are 512 MiB and 5 GiB.
+        assert_eq!((warns(612, 2_000), warns(10_240, 1_000_000)), (None, None));
         assert!(warns(10_239, 1_000_000).is_some());
-        assert!(warns(305, 1_000).is_some_and(|warning| warning.text.contains("305 MiB free of 1000")));
+        assert!(warns(611, 2_000).is_some_and(|warning| warning.text.contains("611 MiB free of 2000")));
+    }
+
+    #[test]
+    fn so_is_a_disk_with_few_inodes() {
+        for (free, total, warns) in
+            [(0, 1000, true), (100, 1000, false), (99_999, 1 << 30, true), (100_000, 1 << 30, false), (0, 0, false)]
+        {
+            assert_eq!(few_inodes(free, total).is_some(), warns, "{free} of {total}");
+        }
     }
 
     #[test]
