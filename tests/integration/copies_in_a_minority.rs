@@ -1,6 +1,9 @@
 //! Copies of voters start beside the one voter of three that is cut off. The two others are paused: from here, that looks like
 //! a partition behind which they go on.
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
 use crate::harness::wire::cluster::status_response::State;
 use crate::harness::{Cluster, Fault, SETTLE_LIMIT, Settings, copy_folder, eventually, fully, touch, within};
 
@@ -51,6 +54,27 @@ impl Partition {
             if warns && advises { Ok(()) } else { Err(self.cluster.nodes[copy].log()) }
         })
         .await;
+    }
+
+    /// Ends the two others, and lets a server with this `answer` take their peer addresses. Then starts their folders at new
+    /// addresses, and returns those positions.
+    async fn move_and_leave_behind(&mut self, answer: &'static str) -> Vec<usize> {
+        for index in self.majority {
+            self.cluster.nodes[index].kill();
+            let listener = TcpListener::bind(&self.cluster.nodes[index].peer_address).await.unwrap();
+            tokio::spawn(async move {
+                while let Ok((mut stream, _)) = listener.accept().await {
+                    // The caller may be gone.
+                    let _ = stream.read(&mut [0; 1024]).await;
+                    let _ = stream.write_all(answer.as_bytes()).await;
+                }
+            });
+        }
+        let mut moved = Vec::new();
+        for original in self.majority {
+            moved.push(self.start_copy(original, &[]).await);
+        }
+        moved
     }
 
     /// Neither the lone voter nor a copy has a majority. When the partition ends, the copies are fenced.
@@ -135,6 +159,32 @@ async fn a_move_that_looks_the_same_is_confirmed_by_a_join() {
     let status = cluster.status(moved).await;
     assert!(status.members.iter().any(|member| member.peer_address == cluster.nodes[moved].peer_address), "{status:?}");
     assert!(status.warning_codes.iter().all(|code| code != "MOVE_UNCONFIRMED"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_address_with_a_web_server_is_not_silent() {
+    let mut partition = Partition::begin(false, None).await;
+    let moved = partition.move_and_leave_behind("HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    for index in moved.into_iter().chain([partition.alone]) {
+        partition.await_write(index).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_address_with_the_error_of_a_proxy_is_silent_and_the_member_that_stayed_says_so() {
+    let mut partition = Partition::begin(false, None).await;
+    let moved = partition.move_and_leave_behind("HTTP/1.1 503 Service Unavailable\r\n\r\n").await;
+    let Partition { cluster, alone, .. } = &partition;
+    for index in moved {
+        partition.await_warning(index).await;
+        eventually("it names the move and the remedy", SETTLE_LIMIT, async || {
+            let warnings = cluster.status(*alone).await.warnings;
+            let parts = [&cluster.nodes[index].peer_address, "quorate cluster join"];
+            if warnings.iter().any(|it| parts.iter().all(|part| it.contains(part))) { Ok(()) } else { Err(warnings) }
+        })
+        .await;
+    }
+    cluster.client(*alone).write([touch(GRANT)]).await.expect_err("no majority counts");
 }
 
 /// Nodes with the deliberate bug do what the tests above forbid.

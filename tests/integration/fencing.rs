@@ -182,6 +182,40 @@ async fn an_original_that_returns_after_its_copy_took_over_is_the_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_that_was_left_behind_never_advises_to_remove_the_member() {
+    let mut cluster = Cluster::form(3).await;
+    assert!(cluster.nodes[2].stop().await.success());
+    let leader = cluster.leader_among(&[0, 1]).await;
+    let successor = copy_of(&mut cluster, 2);
+    assert_eq!(cluster.nodes[successor].start().await, "member");
+    let address = cluster.nodes[successor].peer_address.clone();
+    // It takes a write only once its address is stored.
+    eventually("a write", SETTLE_LIMIT, async || cluster.client(successor).write([touch(GRANT)]).await).await;
+    eventually("it has acknowledged all", SETTLE_LIMIT, async || {
+        let members = cluster.status(leader).await.members;
+        let has_all = |at: usize| members[2].matched_index >= members[at].matched_index;
+        if members[2].peer_address == address && has_all(0) && has_all(1) { Ok(()) } else { Err(members) }
+    })
+    .await;
+    cluster.nodes[successor].kill();
+    let is_copy = async |cluster: &Cluster| {
+        let warning = fenced(cluster, 2).await;
+        let is_copy = warning.contains("is a copy") && warning.contains(&address);
+        if is_copy && !warning.contains("cluster remove") { Ok(()) } else { Err(warning) }
+    };
+    assert_eq!(cluster.nodes[2].start().await, "member");
+    is_copy(&cluster).await.unwrap();
+
+    // An operator who takes the new machine for lost learns what this folder lacks; and then the member returns.
+    let lifted = run_at(&cluster, 2, &["cluster", "unfence", "--accept-risk"]).await;
+    assert_eq!(lifted.code, Some(0), "{lifted:?}");
+    assert!(fenced(&cluster, 2).await.contains("reset to an earlier state"));
+    assert_eq!(cluster.nodes[successor].start().await, "member");
+    eventually("it knows that it is a copy", SETTLE_LIMIT, async || is_copy(&cluster).await).await;
+    assert!(allows(&cluster, successor, CHECK).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn swapped_volumes_and_another_name_for_an_address_make_no_copy() {
     let mut cluster = Cluster::form(3).await;
     for index in [1, 2] {

@@ -160,8 +160,10 @@ impl Replica {
         self.learn_commit(answer.progress.applied);
         // From answers only: a question may come from a copy.
         self.standing().durable_entries.lock().extend(answer.durable.map(|entry| (member, entry)));
-        if let Some(successor) = answer.asker_address.filter(|_| answer.membership > membership) {
-            self.yield_to_successor(successor).await;
+        if let Some((since, address)) =
+            answer.membership.zip(answer.asker_address).filter(|_| answer.membership > membership)
+        {
+            self.yield_to_successor(since, address).await;
         }
         // A node that is not moved yet may be a copy. The advice for lost entries would have its original removed.
         if self.standing().address_state() == AddressState::Current {
@@ -175,13 +177,31 @@ impl Replica {
         Some((member, answer.hash?))
     }
 
-    /// Fences this node if the member was moved to `address` while this process was away, and runs there.
-    async fn yield_to_successor(&self, address: String) {
-        let node_id = self.node_id();
-        let is_elsewhere = self.standing().peer_address.as_ref().is_some_and(|own| *own != address);
-        if is_elsewhere && self.process_at(&address, node_id).await.is_some_and(|there| there != self.peers().process())
+    /// Fences this node if the member was moved to `address` while this process was away, and runs there. `since` is the entry
+    /// of a membership with that address.
+    async fn yield_to_successor(&self, since: LogPosition, address: String) {
+        if self.standing().peer_address().is_none_or(|own| own == address) {
+            return;
+        }
         {
+            let mut known = self.standing().successor.lock();
+            *known = known.take().max(Some((since, address.clone())));
+        }
+        let node_id = self.node_id();
+        if self.process_at(&address, node_id).await.is_some_and(|there| there != self.peers().process()) {
             self.raise_fence(Fence::Copy { node_id, original: address }).await;
+        }
+    }
+
+    /// The fence of a node that lacks `entry`. If the member was moved after this node's `membership`, it has lost nothing:
+    /// this folder was left behind, also while the member is down.
+    fn fence_for_lacking(&self, entry: LogPosition, membership: &StoredMembership) -> Fence {
+        let (node_id, standing) = (self.node_id(), self.standing());
+        let own = membership.log_id().map(LogPosition::from);
+        let successor = standing.successor.lock().clone();
+        match successor.filter(|(since, _)| Some(*since) > own && !standing.replaces_successor.load(Ordering::SeqCst)) {
+            Some((_, original)) => Fence::Copy { node_id, original },
+            None => Fence::LostEntries { node_id, term: entry.term, index: entry.index },
         }
     }
 
@@ -251,7 +271,7 @@ impl Replica {
         if self.standing().accepts_loss.load(Ordering::SeqCst) && self.log().extend_waiver(entry).await.is_ok() {
             return true;
         }
-        self.raise_fence(Fence::LostEntries { node_id: self.node_id(), term: entry.term, index: entry.index }).await;
+        self.raise_fence(self.fence_for_lacking(entry, &view.membership)).await;
         false
     }
 

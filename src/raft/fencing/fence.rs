@@ -22,7 +22,7 @@ use crate::status::{ReplicaStatus, Role};
 /// Why a node neither votes nor answers. Stored, so variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Fence {
-    /// Another process of the same member answered.
+    /// Another process of the same member answered; or the member has moved, and gone on without this folder.
     #[error(
         "it is a copy of node {node_id}, which answered at {original}. To make a cluster of its own from it, stop it and \
          run `quorate recover --data-dir DIR` on its folder; other copies join that cluster with empty folders"
@@ -36,8 +36,8 @@ pub enum Fence {
     /// The node lacks an entry that it had acknowledged as synced.
     #[error(
         "node {node_id} acknowledged the log up to index {index} but no longer has it: its data folder was reset to an \
-         earlier state. Replace it: `quorate cluster remove {node_id}` at another member, then move its folder away and \
-         join it with an empty one"
+         earlier state. Unless the node runs elsewhere from a newer folder, replace it: `quorate cluster remove {node_id}` at \
+         another member, then move its folder away and join it with an empty one"
     )]
     LostEntries {
         /// The member.
@@ -147,6 +147,7 @@ impl Replica {
             standing.accepts_loss.store(true, Ordering::SeqCst);
         }
         self.log().write_fence(None).await.map_err(failed)?;
+        standing.replaces_successor.fetch_or(matches!(fence, Fence::Copy { .. }), Ordering::SeqCst);
         // The operator accepts that entries may be gone for good.
         *standing.known_commit.lock() = None;
         *standing.address_state.lock() = AddressState::Unchecked;
@@ -183,8 +184,6 @@ impl Replica {
             ))
         }));
         status.warnings.extend(self.peers().foreign_calls().warning());
-        status
-            .warnings
-            .extend(self.standing().quorum_guard.advice().map(|text| WarningKind::MoveUnconfirmed.says(text)));
+        status.warnings.extend(self.move_warnings());
     }
 }

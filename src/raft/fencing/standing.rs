@@ -48,6 +48,11 @@ pub(crate) struct Standing {
     /// Whether an operator has lifted a fence for lost entries. A process loses none while it runs, so whatever else it
     /// turns out to lack belongs to that loss.
     pub(super) accepts_loss: AtomicBool,
+    /// The latest membership, of those that others have reported, in which this member has another address than this process:
+    /// its entry, and that address.
+    pub(super) successor: Mutex<Option<(LogPosition, String)>>,
+    /// Whether an operator has lifted a fence for a copy, and so said that this process is the member.
+    pub(super) replaces_successor: AtomicBool,
     /// The members whose hash differed when last compared, each with the index.
     pub(super) differences: Mutex<BTreeMap<u64, u64>>,
     /// Cancelled when the first comparison has ended.
@@ -68,6 +73,8 @@ impl Standing {
             logged_commit: Mutex::default(),
             durable_entries: Mutex::default(),
             accepts_loss: AtomicBool::new(false),
+            successor: Mutex::default(),
+            replaces_successor: AtomicBool::new(false),
             differences: Mutex::default(),
             first_comparison: CancellationToken::new(),
             started: monotonic(),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
+use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use serde::{Deserialize, Serialize};
 
@@ -53,9 +54,21 @@ pub(crate) struct DiscoveryAnswer {
 #[derive(Debug, Default)]
 struct Survey {
     sightings: BTreeSet<Sighting>,
-    /// The members whose address in the membership gave no answer, not even a refusal, unless they were reached in a process
-    /// whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may have been copied.
+    /// The members whose address in the membership showed neither them, nor a refusal, nor another program, unless they were
+    /// reached in a process whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may have
+    /// been copied.
     silent: BTreeSet<u64>,
+}
+
+/// Who is at an address at which a member is looked for.
+enum Occupant {
+    Member {
+        process: u64,
+    },
+    /// Nobody, another node, or another program.
+    NotTheMember,
+    /// No answer came, or an error that a proxy in front of the member could give.
+    Unknown,
 }
 
 /// The membership, as far as discovery needs it.
@@ -65,21 +78,41 @@ struct Roster {
     voters: Vec<BTreeSet<u64>>,
 }
 
-/// The routes that are safe by this node's `own` survey and by what the others have `reported`.
-fn safe_routes(
+/// The routes to the members that were seen at a new address alone.
+#[derive(Debug, Default)]
+struct Moves {
+    safe: BTreeMap<u64, Route>,
+    /// Those whose original may be in a majority behind a partition.
+    withheld: BTreeMap<u64, Route>,
+}
+
+/// The moves by this node's `own` survey and by what the others have `reported`.
+fn find_moves(
     members: &BTreeMap<u64, String>,
     voters: &[BTreeSet<u64>],
     own: &Survey,
     reported: &BTreeSet<Sighting>,
-) -> BTreeMap<u64, Route> {
+) -> Moves {
     let all: BTreeSet<&Sighting> = own.sightings.union(reported).collect();
     let count = |node_id: u64| all.iter().filter(|seen| seen.node_id == node_id).count();
     let route = |seen: &Sighting| {
         let old = members.get(&seen.node_id).filter(|old| **old != seen.address)?;
         let route = Route { old: old.clone(), new: seen.address.clone() };
-        (count(seen.node_id) == 1 && !may_split(voters, &own.silent, seen.node_id)).then_some((seen.node_id, route))
+        (count(seen.node_id) == 1).then_some((seen.node_id, route))
     };
-    own.sightings.iter().filter_map(route).collect()
+    let (withheld, safe) =
+        own.sightings.iter().filter_map(route).partition(|(node_id, _)| may_split(voters, &own.silent, *node_id));
+    Moves { safe, withheld }
+}
+
+/// What the member at `own` says of a route that it withholds.
+fn move_warning(node_id: u64, Route { old, new }: &Route, own: &str) -> Warning {
+    WarningKind::MoveUnconfirmed.says(format_args!(
+        "node {node_id} has moved from {old} to {new}, and counts for no majority: its old address and those of most voters \
+         are silent, so it may be a copy whose original goes on behind a partition. Bring back those voters. Only if you know \
+         that the process at {old} has ended for good, confirm the move: `quorate cluster join --endpoint \
+         NEW_CLIENT_ADDRESS_OF_NODE_{node_id} --peer {own}`"
+    ))
 }
 
 impl Replica {
@@ -90,9 +123,14 @@ impl Replica {
             if *now.removed().borrow() {
                 return;
             }
-            let routes = if now.needs_discovery(&own) { now.discover(&own).await } else { BTreeMap::new() };
-            let before = now.peers().routes().replace(routes.clone());
-            for (member, route) in routes {
+            let Moves { safe, withheld } =
+                if now.needs_discovery(&own) { now.discover(&own).await } else { Moves::default() };
+            let before = now.peers().routes().withhold(withheld.clone());
+            for (member, route) in withheld.iter().filter(|(member, route)| before.get(member) != Some(route)) {
+                log_warn!("{}", move_warning(*member, route, &own).text);
+            }
+            let before = now.peers().routes().replace(safe.clone());
+            for (member, route) in safe {
                 if before.get(&member) != Some(&route) {
                     log_info!(member, old = %route.old, new = %route.new, "a member is reached at its new address");
                 }
@@ -100,6 +138,15 @@ impl Replica {
             drop(now);
             tokio::time::sleep(DISCOVERY_INTERVAL).await;
         }
+    }
+
+    /// The warning that this node waits at a new address, or else one for each other member that does.
+    pub(crate) fn move_warnings(&self) -> Vec<Warning> {
+        if let Some(advice) = self.standing().quorum_guard.advice() {
+            return vec![WarningKind::MoveUnconfirmed.says(advice)];
+        }
+        let own = self.standing().peer_address().unwrap_or_default();
+        self.peers().routes().withheld().iter().map(|(member, route)| move_warning(*member, route, own)).collect()
     }
 
     fn needs_discovery(&self, own: &str) -> bool {
@@ -122,9 +169,9 @@ impl Replica {
         silence.is_none_or(|silence| silence > self.election_timeout())
     }
 
-    /// One round. Returns the routes that hold now.
-    async fn discover(&self, own: &str) -> BTreeMap<u64, Route> {
-        let Some(Roster { mut members, voters }) = self.roster().await else { return BTreeMap::new() };
+    /// One round.
+    async fn discover(&self, own: &str) -> Moves {
+        let Some(Roster { mut members, voters }) = self.roster().await else { return Moves::default() };
         let me = self.node_id();
         let guard = &self.standing().quorum_guard;
         // Only a leader stores an address, after it has applied the same rule.
@@ -158,7 +205,7 @@ impl Replica {
             log_warn!("{advice}");
         }
         members.remove(&me);
-        safe_routes(&members, &voters, &survey, &reported)
+        find_moves(&members, &voters, &survey, &reported)
     }
 
     /// From Raft's core: its metrics are empty for a moment after the start, and without voters nothing could split.
@@ -227,15 +274,18 @@ impl Replica {
         }
     }
 
-    /// Fences this node if a second process was reached at this member's address.
+    /// Fences this node if a second process was reached at this member's address. For a node that has lost entries any address
+    /// counts: it compares itself with nobody any more, so it learns in no other way that the member has moved.
     async fn yield_to_original(&self, reported: &BTreeSet<Sighting>) {
         let node_id = self.node_id();
         let Some(known) = self.leader().address_of(node_id) else { return };
         let process = self.peers().process();
-        let is_original =
-            |seen: &Sighting| seen.node_id == node_id && seen.address == known.peer && seen.process != process;
-        if reported.iter().any(is_original) && !Mutant::CopiesTakePart.is_on() {
-            self.raise_fence(Fence::Copy { node_id, original: known.peer }).await;
+        let has_lost_entries = matches!(self.standing().fence(), Some(Fence::LostEntries { .. }));
+        let is_original = |seen: &&Sighting| {
+            seen.node_id == node_id && seen.process != process && (seen.address == known.peer || has_lost_entries)
+        };
+        if let Some(original) = reported.iter().find(is_original).filter(|_| !Mutant::CopiesTakePart.is_on()) {
+            self.raise_fence(Fence::Copy { node_id, original: original.address.clone() }).await;
         }
     }
 
@@ -248,18 +298,20 @@ impl Replica {
         places.extend(members.clone().into_iter().filter(|(id, _)| has_claims || asked.contains(id)));
         let mut questions = Vec::new();
         for (node_id, address) in &places {
-            questions.push(peers.ask_process(address, *node_id, OLD_ADDRESS_TIMEOUT));
+            questions.push(self.look_at(address, *node_id));
         }
         let answers = join_all(questions).await;
         let mut survey = Survey::default();
         for ((node_id, address), answer) in places.into_iter().zip(answers) {
             match answer {
-                Ok(process) => {
+                Occupant::Member { process } => {
                     survey.sightings.insert(Sighting { node_id, address, process });
                 }
-                Err(_) if members.get(&node_id) != Some(&address) => peers.routes().drop_claim(node_id, &address),
-                Err(CallError::NobodyListens { .. } | CallError::Refused { .. }) => {}
-                Err(_) => {
+                Occupant::NotTheMember | Occupant::Unknown if members.get(&node_id) != Some(&address) => {
+                    peers.routes().drop_claim(node_id, &address);
+                }
+                Occupant::NotTheMember => {}
+                Occupant::Unknown => {
                     survey.silent.insert(node_id);
                 }
             }
@@ -269,6 +321,17 @@ impl Replica {
             survey.silent.remove(&seen.node_id);
         }
         survey
+    }
+
+    /// Asks for member `node_id` at `address`.
+    async fn look_at(&self, address: &str, node_id: u64) -> Occupant {
+        let deadline = monotonic() + OLD_ADDRESS_TIMEOUT;
+        match self.peers().ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await {
+            Ok(process) => Occupant::Member { process },
+            Err(CallError::NobodyListens { .. } | CallError::Refused { .. }) => Occupant::NotTheMember,
+            Err(_) if self.peers().is_foreign_server(address, deadline).await => Occupant::NotTheMember,
+            Err(_) => Occupant::Unknown,
+        }
     }
 }
 
@@ -287,7 +350,7 @@ mod tests {
         let members: BTreeMap<u64, String> = (2..=size).map(|id| (id, "old".to_owned())).collect();
         let voters: BTreeSet<u64> = (1..=size).collect();
         let own = Survey { sightings: sightings(own), silent: silent.iter().copied().collect() };
-        safe_routes(&members, &[voters], &own, &sightings(reported)).into_keys().collect()
+        find_moves(&members, &[voters], &own, &sightings(reported)).safe.into_keys().collect()
     }
 
     #[test]

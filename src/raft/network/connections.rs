@@ -33,6 +33,7 @@ use tonic::{Code, Response, Status};
 use tower::util::MapResponse;
 
 use super::envelope::NodeRemoval;
+use super::foreign_servers::is_foreign_server;
 use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
@@ -197,6 +198,10 @@ impl Transport for Connections {
             }
         }
         .boxed()
+    }
+
+    fn is_foreign_server<'a>(&'a self, address: &'a str) -> BoxFuture<'a, bool> {
+        is_foreign_server(address, self.tls.is_some()).boxed()
     }
 
     fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {

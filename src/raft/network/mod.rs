@@ -3,7 +3,7 @@
 //! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
 //! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
-//! `append_order` keeps it in order at the receiver.
+//! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses.
 
 mod acknowledgements;
 mod announcement;
@@ -13,6 +13,7 @@ mod append_pipeline;
 mod connections;
 mod envelope;
 mod foreign_calls;
+mod foreign_servers;
 mod inbound;
 mod message_stream;
 mod outbound;

@@ -22,6 +22,8 @@ pub(crate) struct Routes {
     claims: Mutex<BTreeMap<u64, BTreeSet<String>>>,
     verified: Mutex<BTreeMap<u64, Route>>,
     /// By member: the process that answered the latest message, and when that message was sent.
+    /// The routes that wait for an operator's word, since each may lead to a copy.
+    withheld: Mutex<BTreeMap<u64, Route>>,
     processes: Mutex<BTreeMap<u64, (u64, Instant)>>,
     /// The processes, this one too, of which an operator has said that their originals have ended.
     confirmed: Mutex<BTreeMap<u64, u64>>,
@@ -38,6 +40,15 @@ impl Routes {
     /// Replaces all routes, and returns the earlier ones.
     pub(crate) fn replace(&self, routes: BTreeMap<u64, Route>) -> BTreeMap<u64, Route> {
         std::mem::replace(&mut *self.verified.lock(), routes)
+    }
+
+    /// Replaces the routes that wait for an operator's word, and returns the earlier ones.
+    pub(crate) fn withhold(&self, routes: BTreeMap<u64, Route>) -> BTreeMap<u64, Route> {
+        std::mem::replace(&mut *self.withheld.lock(), routes)
+    }
+
+    pub(crate) fn withheld(&self) -> BTreeMap<u64, Route> {
+        self.withheld.lock().clone()
     }
 
     pub(super) fn add_claim(&self, node_id: u64, address: &str) {
@@ -94,7 +105,9 @@ impl Routes {
             addresses.remove(known);
             true
         });
-        self.verified.lock().retain(|id, route| members.get(id) == Some(&route.old));
+        for routes in [&self.verified, &self.withheld] {
+            routes.lock().retain(|id, route| members.get(id) == Some(&route.old));
+        }
         self.processes.lock().retain(|id, _| members.contains_key(id));
         self.confirmed.lock().retain(|id, _| members.contains_key(id));
     }
