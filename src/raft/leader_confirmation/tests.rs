@@ -162,32 +162,22 @@ fn a_leader_that_may_be_a_copy_counts_no_asker() {
 
 #[test]
 fn in_a_joint_membership_an_asker_counts_only_in_its_own_set() {
-    run(async {
-        let cluster = Cluster::start(&[
-            Member::voter(0),
-            Member::voter(0),
-            Member::voter(0),
-            Member::learner(0),
-            Member::learner(0),
-        ])
-        .await;
-        let confirmation = cluster.node(1).proposer().confirmation();
-        let vote = confirmation.own_vote().await.unwrap();
-        cluster.net.hold_replies(|message| is(message, MessageKind::Append));
-        let raft = cluster.node(1).raft().clone();
-        tokio::spawn(async move { raft.change_membership(BTreeSet::from([1, 4, 5]), true).await });
-        sleep(ms(10)).await;
-        assert_eq!(confirmation.leadership().await.unwrap().membership.membership().get_joint_config().len(), 2);
-        for (asker, answers, is_quorum) in [(2, 3, false), (2, 4, true), (4, 5, false), (4, 3, true)] {
-            // The leader has just heard from the asker, and then hears from one other voter.
-            cluster.net.lose(|_| false);
-            cluster.node(1).peers().ask_status(&address(asker).peer, asker, ms(100)).await.unwrap();
+    // The sets are 1, 2, 3 and 1, 4, 5. Beside the asker, one other voter answers.
+    for (asker, answers, is_quorum) in [(2, 3, false), (2, 4, true), (4, 5, false), (4, 3, true)] {
+        run(async {
+            let (voter, learner) = (Member::voter(0), Member::learner(0));
+            let cluster = Cluster::start(&[voter, voter, voter, learner, learner]).await;
+            let confirmation = cluster.node(1).proposer().confirmation();
+            let vote = confirmation.own_vote().await.unwrap();
+            cluster.net.hold_replies(|message| is(message, MessageKind::Append));
             cluster.net.lose(move |message| is(message, MessageKind::ReportVote) && message.to != answers);
+            let raft = cluster.node(1).raft().clone();
+            tokio::spawn(async move { raft.change_membership(BTreeSet::from([1, 4, 5]), true).await });
+            sleep(ms(10)).await;
+            assert_eq!(confirmation.leadership().await.unwrap().membership.membership().get_joint_config().len(), 2);
             assert_eq!(is_answered(cluster.node(asker).peers(), vote).await, is_quorum, "{asker} with {answers}");
-            // Questions that were lost have timed out.
-            sleep(confirmation.timeout()).await;
-        }
-    });
+        });
+    }
 }
 
 #[test]
