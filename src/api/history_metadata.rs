@@ -11,7 +11,7 @@ use tonic::body::Body;
 
 use crate::auth::RequireKey;
 use crate::call_info::{CallInfo, not_admitted};
-use crate::headers::{author, past, past_unsupported, with_past};
+use crate::headers::{author, past, with_past};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::to_status;
 
@@ -24,9 +24,6 @@ impl HistoryMetadata<'_> {
             return Err(to_status(not_admitted()));
         };
         let past = past(headers).map_err(to_status)?;
-        if past != Past::default() && !method.takes_past() {
-            return Err(to_status(past_unsupported(method.name)));
-        }
         // The gateway admits a key before it turns `Grpc-Metadata-…` headers into metadata.
         if past.is_declared {
             self.0.require(headers, called, Scope::Audit)?;

@@ -10,7 +10,7 @@
 //! | id of the request, for the log | all calls | all calls | `request_id.rs` |
 //! | key, its scope, and quotas | needs a key | before the body | `auth.rs`, `quotas/` |
 //! | audit log | needs a key | needs a key | `audit/recorder.rs` |
-//! | metadata that no call knows | needs a key | needs a key | `headers/known_names.rs` |
+//! | metadata that the call does not obey | needs a key | needs a key | `headers/names.rs` |
 //! | the past of a question, the author of a write | needs a key | needs a key | `history_metadata.rs` |
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
 //!
@@ -20,18 +20,21 @@
 use futures::TryFutureExt as _;
 use futures::future::Either;
 use http::{Request, Response};
+use tonic::Status;
 use tonic::body::Body;
+use tonic::metadata::MetadataMap;
 
 use crate::auth::RequireKey;
 use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
-use crate::headers::refuse_unknown_names;
+use crate::headers::{awaits, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
+use crate::methods::{Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::request_id::RequestId;
-use crate::response::{ResponseMeta, follow};
+use crate::response::{ResponseMeta, STATUS, follow};
 use crate::to_status;
 
 /// The steps of every gRPC call.
@@ -104,13 +107,37 @@ impl Middleware<Body> for ServiceMiddleware {
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let Self { key, decompression } = self;
-        let serve = |request: Request<Body>| -> AnswerFuture<E> {
-            if let Err(error) = refuse_unknown_names(request.headers()) {
-                return Box::pin(std::future::ready(Ok(to_status(error).into_http())));
-            }
-            HistoryMetadata(key).handle(request, |request| decompression.handle(request, call))
+        let serve = |request: Request<Body>| {
+            with_own_metadata(request, |request| {
+                HistoryMetadata(key).handle(request, |request| decompression.handle(request, call))
+            })
         };
         key.handle(request, |request| key.recorder().handle(request, serve))
+    }
+}
+
+/// Refuses metadata that a call does not obey, and answers `quorate-await` for writes on which no decision depends.
+fn with_own_metadata<E: Send + 'static>(
+    mut request: Request<Body>,
+    call: impl FnOnce(Request<Body>) -> AnswerFuture<E>,
+) -> AnswerFuture<E> {
+    let refuse = |status: Status| -> AnswerFuture<E> { Box::pin(std::future::ready(Ok(status.into_http()))) };
+    let Some(method) = Method::from_request(&mut request) else { return refuse(Status::unimplemented("")) };
+    if let Err(error) = refuse_unsupported_names(request.headers(), method) {
+        return refuse(to_status(error));
+    }
+    if !method.has(Property::DecidesNothing) {
+        return call(request);
+    }
+    match awaits(&MetadataMap::from_headers(request.headers().clone())) {
+        Err(status) => refuse(status),
+        Ok(awaits) => Box::pin(call(request).map_ok(move |mut response| {
+            // The status of a failed call comes with the headers.
+            if !response.headers().contains_key(STATUS) {
+                awaits.answer_at_once(response.headers_mut());
+            }
+            response
+        })),
     }
 }
 
@@ -130,7 +157,6 @@ mod tests {
     use crate::auth::RequireKey;
     use crate::quotas::Quotas;
     use crate::request_id::HEADER as REQUEST_ID;
-    use crate::response::STATUS;
     use crate::tests::TestAdmin;
 
     #[tokio::test]

@@ -22,8 +22,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::auth::bearer;
 use crate::call_info::{CallInfo, not_admitted};
-use crate::headers::refuse_contextual_tuples;
-use crate::methods::Method;
+use crate::methods::{Method, Property};
 use crate::quotas::StoreRates;
 use crate::to_status;
 
@@ -94,13 +93,22 @@ impl StoreSelector {
             bound: called.and_then(|called| called.bound.clone()),
             read_store: called.and_then(|called| called.read_store.clone()).filter(|_| !metadata.contains_key(STORE)),
             rates: called.and_then(|called| called.rates.clone()),
-            version: question_version(metadata, called.and_then(|called| called.method)),
+            version: if called.and_then(|called| called.method).is_none_or(|method| method.has(Property::Version)) {
+                version(metadata)
+            } else {
+                Ok(None)
+            },
         }
     }
 
     /// Sets the store, for a protocol whose messages name it.
     pub(crate) fn about(self, store: StoreRef) -> Self {
         Self { named: if self.is_admitted { Ok(Some(store)) } else { self.named }, read_store: None, ..self }
+    }
+
+    /// The store that the metadata names.
+    pub(crate) fn in_metadata(&self) -> Result<Option<StoreRef>, Error> {
+        self.named.clone()
     }
 
     /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
@@ -190,20 +198,11 @@ fn named(metadata: &MetadataMap) -> Result<Option<StoreRef>, Error> {
     called.map(Some).map_err(|error| Error::new(ErrorCode::InvalidArgument, format!("quorate-store: {error}")))
 }
 
-/// The schema version in a request. Only questions may name one.
-fn question_version(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
-    method.map_or(Ok(()), |method| refuse_contextual_tuples(metadata, method)).and_then(|()| version(metadata, method))
-}
-
-/// The schema version for a request, if the call uses a schema.
-fn version(metadata: &MetadataMap, method: Option<&Method>) -> Result<Option<SchemaVersionId>, Error> {
+/// The schema version that a request names.
+fn version(metadata: &MetadataMap) -> Result<Option<SchemaVersionId>, Error> {
     let headers: &HeaderMap = metadata.as_ref();
     let mut values = headers.get_all(&SCHEMA_VERSION_HEADER).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    if let Some(method) = method.filter(|method| !method.takes_version()) {
-        let message = format!("{SCHEMA_VERSION} is not supported by {}; omit it", method.name);
-        return Err(Error::new(ErrorCode::InvalidArgument, message));
-    }
     if values.next().is_some() {
         let message = format!("{SCHEMA_VERSION} is given twice; name one version");
         return Err(Error::new(ErrorCode::InvalidArgument, message));

@@ -5,6 +5,7 @@ mod connection_age;
 mod encodings;
 mod filters;
 mod lookups;
+mod metadata;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

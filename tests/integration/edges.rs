@@ -10,6 +10,7 @@ mod disconnected;
 mod downstream;
 mod floors;
 mod key_bindings;
+mod openfga;
 mod pages;
 mod pauses;
 pub(crate) mod process;

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::authzed::{call, from_content_change, to_zed_token};
+use crate::headers::awaits;
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -64,12 +65,14 @@ impl ConsistencyService for Consistency {
         request: Request<wire::SetFloorsRequest>,
     ) -> Result<Response<wire::SetFloorsResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        let awaits = awaits(request.metadata())?;
         let wire::SetFloorsRequest { expected_version, floors } = request.into_inner();
         let floors = to_floors(call.language, floors).map_err(to_status)?;
         note_what(|| summary::floors(floors.iter()));
         let set =
             self.services.floors.set_floors(call, Revision::new(expected_version), floors).await.map_err(to_status)?;
-        Ok(Response::new(wire::SetFloorsResponse { version: set.revision.index(), set_at: Some(to_zed_token(set)) }))
+        let message = wire::SetFloorsResponse { version: set.revision.index(), set_at: Some(to_zed_token(set)) };
+        Ok(awaits.answer(&self.services, call, set, Response::new(message)).await)
     }
 }
 

@@ -51,10 +51,12 @@ pub(super) async fn release(
     request: Request<wire::ReleaseSchemaRequest>,
 ) -> Answer<wire::ReleaseSchemaResponse> {
     let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let version = to_version(&request.into_inner().version)?;
     note_what(|| summary::schema_version(version, None));
-    let zookie = services.releases.release_schema(call, version).await.map_err(to_status)?.zookie.encode();
-    Ok(Response::new(wire::ReleaseSchemaResponse { zookie }))
+    let zookie = services.releases.release_schema(call, version).await.map_err(to_status)?.zookie;
+    let response = Response::new(wire::ReleaseSchemaResponse { zookie: zookie.encode() });
+    Ok(awaits.answer(services, call, zookie, response).await)
 }
 
 pub(super) async fn retire(
@@ -62,10 +64,12 @@ pub(super) async fn retire(
     request: Request<wire::RetireSchemaRequest>,
 ) -> Answer<wire::RetireSchemaResponse> {
     let call = call(services, &request).await?;
+    let awaits = awaits(request.metadata())?;
     let version = to_version(&request.into_inner().version)?;
     note_what(|| summary::schema_version(version, None));
-    let zookie = services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie.encode();
-    Ok(Response::new(wire::RetireSchemaResponse { zookie }))
+    let zookie = services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie;
+    let response = Response::new(wire::RetireSchemaResponse { zookie: zookie.encode() });
+    Ok(awaits.answer(services, call, zookie, response).await)
 }
 
 pub(super) async fn rollout(

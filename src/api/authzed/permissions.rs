@@ -27,9 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{call, convert, long_call};
 use crate::audit::summary;
 use crate::call_info::CallInfo;
-use crate::headers::{
-    answer, awaits, contextual_tuples, idempotency_key, refuse_await, refuse_idempotency_key, respond,
-};
+use crate::headers::{answer, awaits, contextual_tuples, idempotency_key, respond};
 use crate::key_binding::{binding, redact_error, redact_tree, require_checks};
 use crate::to_status;
 
@@ -56,8 +54,6 @@ impl Permissions {
         extensions: &Extensions,
         messages: impl Stream<Item = Result<ImportBulkRelationshipsRequest, Status>> + Send,
     ) -> Result<ImportBulkRelationshipsResponse, Status> {
-        refuse_idempotency_key(metadata)?;
-        refuse_await(metadata)?;
         let call = long_call(&self.services, metadata, extensions).await?;
         let mut seen = summary::TruncatedList::default();
         let binding = CallInfo::from_extensions(extensions).map_err(to_status)?.binding.clone();

@@ -7,8 +7,6 @@ use quorate_core::model::{Error, ErrorCode, Language, Tuple};
 use quorate_wire::authzed::v1::Relationship;
 use tonic::metadata::MetadataMap;
 
-use crate::methods::Method;
-
 /// One relationship as a message of `authzed.api.v1`; repeated for each relationship.
 const CONTEXTUAL_TUPLE: &str = "quorate-relationship-bin";
 static CONTEXTUAL_TUPLE_HEADER: HeaderName = HeaderName::from_static(CONTEXTUAL_TUPLE);
@@ -29,15 +27,6 @@ pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> R
     metadata.get_all_bin(CONTEXTUAL_TUPLE).iter().map(read).collect()
 }
 
-/// Refuses contextual relationships in a call that is no question about permissions: they would have no effect.
-pub(crate) fn refuse_contextual_tuples(metadata: &MetadataMap, method: &Method) -> Result<(), Error> {
-    if method.takes_relationships() || metadata.get_bin(CONTEXTUAL_TUPLE).is_none() {
-        return Ok(());
-    }
-    let message = format!("{CONTEXTUAL_TUPLE} is not supported by {}; omit it", method.name);
-    Err(Error::new(ErrorCode::InvalidArgument, message))
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
@@ -46,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relationships_come_as_messages_and_with_questions_alone() {
+    fn relationships_come_as_messages() {
         let object = |object_type: &str, object_id: &str| {
             Some(ObjectReference { object_type: object_type.into(), object_id: object_id.into() })
         };
@@ -64,10 +53,6 @@ mod tests {
         let found = contextual_tuples(Language::Spicedb, &metadata).expect("two");
         let found: Vec<String> = found.iter().map(|tuple| tuple.key.to_string()).collect();
         assert_eq!(found, ["document:plan#viewer@user:ada", "document:plan#viewer@user:bob"]);
-        let of = |path| refuse_contextual_tuples(&metadata, Method::at(path).expect("served"));
-        assert_eq!(of("/authzed.api.v1.PermissionsService/CheckPermission"), Ok(()));
-        let refused = of("/authzed.api.v1.PermissionsService/WriteRelationships").expect_err("no question");
-        assert_eq!(refused.code, ErrorCode::InvalidArgument);
         for wrong in [&b"\xff"[..], b""] {
             let mut metadata = MetadataMap::new();
             metadata.append_bin(CONTEXTUAL_TUPLE, MetadataValue::from_bytes(wrong));

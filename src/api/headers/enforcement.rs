@@ -1,6 +1,7 @@
 //! `quorate-await: enforced` on a write: the answer waits until every enforcement point and node enforces the write, and
 //! reports that. The protocol has no field for this.
 
+use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, PointName};
 use quorate_service::{Call, Services};
@@ -39,17 +40,14 @@ pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status>
     }
 }
 
-/// Refuses to wait for a call that may write several transactions, none of which the answer names.
-pub(crate) fn refuse_await(metadata: &MetadataMap) -> Result<(), Status> {
-    const MESSAGE: &str = "an import does not support quorate-await, because it can take several transactions: send \
-                           it with a write after the import, which then also waits for the import";
-    match metadata.get(AWAIT) {
-        Some(_) => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
-        None => Ok(()),
-    }
-}
-
 impl AwaitEnforcement {
+    /// Marks the headers of the answer to a write on which no decision depends.
+    pub(crate) fn answer_at_once(self, headers: &mut HeaderMap) {
+        if self.0 {
+            headers.insert(IS_ENFORCED, HeaderValue::from_static("true"));
+        }
+    }
+
     /// Answers a write that took effect at `zookie`, once all points enforce it, or else with the points that do not.
     pub(crate) async fn answer<T>(
         self,
@@ -103,7 +101,6 @@ mod tests {
             if let Some(value) = value {
                 metadata.insert(AWAIT, value.parse().expect("plain text"));
             }
-            assert_eq!(refuse_await(&metadata).is_ok(), value.is_none());
             let found = match awaits(&metadata) {
                 Ok(awaits) => {
                     let answer = awaits.answer(&services, call(), written.zookie, Response::new(())).await;

@@ -41,15 +41,13 @@ pub(crate) fn is_about_past(headers: &HeaderMap) -> bool {
 pub(crate) fn refuse_past(headers: &HeaderMap, protocol: &str) -> Result<(), Status> {
     match past(headers) {
         Ok(past) if past == Past::default() => Ok(()),
-        Ok(_) => Err(to_status(past_unsupported(protocol))),
+        Ok(_) => {
+            let advice = "ask about the past with the authzed API's reads";
+            let message = format!("{AT} and {PAST} are not supported by {protocol}; {advice}");
+            Err(to_status(Error::new(ErrorCode::InvalidArgument, message)))
+        }
         Err(error) => Err(to_status(error)),
     }
-}
-
-/// The error for a request about the past in the call or protocol `by`, which cannot answer one.
-pub(crate) fn past_unsupported(by: &str) -> Error {
-    let message = format!("{AT} and {PAST} are not supported by {by}; ask about the past with the authzed API's reads");
-    Error::new(ErrorCode::InvalidArgument, message)
 }
 
 fn invalid(name: &HeaderName, what: impl std::fmt::Display) -> Error {

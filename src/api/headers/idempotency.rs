@@ -31,17 +31,6 @@ pub(crate) fn idempotency_key(metadata: &MetadataMap) -> Result<Option<Idempoten
     key.map(Some).map_err(|error| invalid(format!("quorate-idempotency-key: {error}")))
 }
 
-/// Refuses a key for calls that cannot support one: an import may become several transactions.
-pub(crate) fn refuse_idempotency_key(metadata: &MetadataMap) -> Result<(), Status> {
-    const MESSAGE: &str = "an import does not support quorate-idempotency-key, because it can take several transactions: \
-                           write portions with WriteRelationships, each with its own key, or continue after the \
-                           relationships that the import's error reports as loaded";
-    match metadata.get(IDEMPOTENCY_KEY) {
-        Some(_) => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
-        None => Ok(()),
-    }
-}
-
 /// The answer to a write, marked if the write is a repetition.
 pub(crate) fn answer<T>(message: T, replayed: bool) -> Response<T> {
     let mut response = Response::new(message);
@@ -82,7 +71,6 @@ mod tests {
             let metadata = MetadataMap::from_headers(headers);
             let found = idempotency_key(&metadata).map_err(|status| status.code());
             assert_eq!(found, expected.map(|key| key.map(|key| IdempotencyKey::new(key).expect("valid"))), "{given:?}");
-            assert_eq!(refuse_idempotency_key(&metadata).is_ok(), given.is_empty(), "{given:?}");
         }
     }
 }

@@ -5,16 +5,16 @@ mod contextual_tuples;
 mod enforcement;
 mod history;
 mod idempotency;
-mod known_names;
+mod names;
 mod raised_floor;
 mod staleness;
 
-pub(crate) use contextual_tuples::{contextual_tuples, refuse_contextual_tuples};
-pub(crate) use enforcement::{awaits, refuse_await};
-pub(crate) use history::{
-    author, is_about_past, needed_scope, parse_operation, past, past_unsupported, refuse_past, with_past,
-};
-pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, refuse_idempotency_key};
-pub(crate) use known_names::refuse_unknown_names;
+pub(crate) use contextual_tuples::contextual_tuples;
+pub(crate) use enforcement::awaits;
+pub(crate) use history::{author, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past};
+pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key};
+pub(crate) use names::refuse_unsupported_names;
+#[cfg(test)]
+pub(crate) use names::{NAMES, Treatment};
 pub(crate) use raised_floor::respond;
 pub(crate) use staleness::staleness;

@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 use foldhash::HashMap;
 use http::Request;
 use quorate_runtime::security::Scope;
-pub(crate) use table::CallKind;
-use table::{ADMINISTRATION, Extent, Property, Row, TABLE, TypeRule};
+use table::{ADMINISTRATION, Extent, Row, TABLE, TypeRule};
+pub(crate) use table::{CallKind, Property};
 
 static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let methods = TABLE.iter().flat_map(|(service, rows)| rows.iter().map(|row| Method::from_row(service, *row)));
@@ -121,14 +121,9 @@ impl Method {
         self.service == ADMINISTRATION
     }
 
-    /// Whether a request may have contextual relationships.
-    pub(crate) fn takes_relationships(&self) -> bool {
-        self.properties.contains(&Property::Contextual)
-    }
-
-    /// Whether a request may name a schema version to use.
-    pub(crate) fn takes_version(&self) -> bool {
-        self.properties.contains(&Property::Version)
+    /// Whether the call's row lists `property`.
+    pub(crate) fn has(&self, property: Property) -> bool {
+        self.properties.contains(&property)
     }
 
     /// Whether a request may be about the past: if it can name an exact zookie, or reads the schema.

@@ -1,14 +1,16 @@
 //! The table of served calls: one row for each, with all that the middleware must know about the call.
 //!
 //! Invariant: a call without a row is refused, and a row has no default for its scope, its stores or its types. So a new
-//! call is closed until its row says who may make it.
+//! call is closed until its row says who may make it. Likewise it refuses the metadata that its row does not list, wherever
+//! that could matter: see `headers/names.rs`.
 
 use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema, Suspend, Write};
 
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AnyWriter, Contextual, Kind, ManyChecks, OneCheck, Past, ReadOnly, Unlogged, Unsampled, Version,
+    AlsoReads, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId, NoSchema,
+    NoSnapshot, OneCheck, Past, ReadOnly, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -35,7 +37,7 @@ pub(super) enum TypeRule {
 
 /// What only some calls have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Property {
+pub(crate) enum Property {
     /// The node handles the call in a special way.
     Kind(CallKind),
     /// The call is one check, for the audit log.
@@ -48,6 +50,20 @@ pub(super) enum Property {
     Version,
     /// A request may be about the past.
     Past,
+    /// The answer to the write can wait for enforcement points and nodes.
+    Await,
+    /// No decision depends on what the write changes, so there is nothing to wait for.
+    DecidesNothing,
+    /// The write may have an idempotency key.
+    Idempotency,
+    /// A request may choose the id of what it creates.
+    NewId,
+    /// A request may say when its relationships were written.
+    WriteTimes,
+    /// The answer depends neither on the schema nor on the relationships of the store.
+    NoSchema,
+    /// The call lists changes, and cannot begin with all relationships.
+    NoSnapshot,
     /// The call changes nothing, but needs a key for more than reading: it helps the authors of schemas, or shows other
     /// clients' requests, rows of their databases, or why somebody is suspended.
     ReadOnly,
@@ -92,8 +108,8 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("LookupSubjects", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
         ("ReadRelationships", Read, Store, Obeys, &[Past]),
         ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("WriteRelationships", Write, Store, Obeys, &[Version]),
-        ("DeleteRelationships", Write, Store, Obeys, &[]),
+        ("WriteRelationships", Write, Store, Obeys, &[Version, Await, Idempotency]),
+        ("DeleteRelationships", Write, Store, Obeys, &[Await, Idempotency]),
         ("ImportBulkRelationships", Write, Store, Obeys, &[Kind(Import)]),
     ]),
     ("authzed.api.v1.SchemaService", &[
@@ -102,7 +118,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("DiffSchema", Read, Store, NoObjects, &[Past]),
         ("ComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
         ("DependentRelations", Read, Store, NoObjects, &[Version, Past]),
-        ("WriteSchema", Schema, Store, AllTypes, &[]),
+        ("WriteSchema", Schema, Store, AllTypes, &[Await, Idempotency]),
     ]),
     ("authzed.api.v1.WatchService", &[
         ("Watch", Read, Store, Obeys, &[Kind(Watch), Unsampled]),
@@ -116,8 +132,8 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ExperimentalDiffSchema", Read, Store, NoObjects, &[Past]),
         ("ExperimentalCountRelationships", Read, Store, AllTypes, &[]),
         ("BulkImportRelationships", Write, Store, Obeys, &[Kind(Import)]),
-        ("ExperimentalRegisterRelationshipCounter", Schema, Store, AllTypes, &[]),
-        ("ExperimentalUnregisterRelationshipCounter", Schema, Store, AllTypes, &[]),
+        ("ExperimentalRegisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
+        ("ExperimentalUnregisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
     ]),
     ("openfga.v1.OpenFGAService", &[
         ("Read", Read, Store, Obeys, &[]),
@@ -127,51 +143,51 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
         ("StreamedListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
         ("ListUsers", Read, Store, Obeys, &[Kind(Evaluated)]),
-        ("ReadChanges", Read, Store, Obeys, &[Unsampled]),
+        ("ReadChanges", Read, Store, Obeys, &[Unsampled, NoSnapshot]),
         ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
         ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
         ("ReadAssertions", Read, Store, AllTypes, &[]),
-        ("GetStore", Read, Store, NoObjects, &[]),
+        ("GetStore", Read, Store, NoObjects, &[NoSchema]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("Write", Write, Store, Obeys, &[]),
-        ("WriteAuthorizationModel", Schema, Store, AllTypes, &[]),
-        ("WriteAssertions", Schema, Store, AllTypes, &[]),
-        ("CreateStore", Admin, Cluster, AllTypes, &[]),
+        ("Write", Write, Store, Obeys, &[Await, Idempotency, WriteTimes]),
+        ("WriteAuthorizationModel", Schema, Store, AllTypes, &[Await, Idempotency, NewId]),
+        ("WriteAssertions", Schema, Store, AllTypes, &[DecidesNothing]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, NewId]),
         ("UpdateStore", Admin, Cluster, AllTypes, &[]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
     ]),
     ("quorate.v1.ConsistencyService", &[
         ("ContentChangeCheck", Read, Store, Obeys, &[OneCheck, Version]),
         ("GetFloors", Read, Store, NoObjects, &[]),
-        ("SetFloors", Admin, Store, AllTypes, &[]),
+        ("SetFloors", Admin, Store, AllTypes, &[Await]),
     ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads]),
+        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await]),
         ("ReadTrail", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
     ]),
     ("quorate.v1.SchemaPlanService", &[
         ("PlanSchema", Schema, Store, AllTypes, &[ReadOnly]),
-        ("ValidateFiles", Read, Store, NoObjects, &[]),
+        ("ValidateFiles", Read, Store, NoObjects, &[NoSchema]),
     ]),
     ("quorate.v1.SchemaVersionService", &[
         ("ListSchemaVersions", Read, Store, NoObjects, &[]),
         ("ReadSchemaVersion", Read, Store, NoObjects, &[]),
         ("DiffSchemaVersions", Read, Store, NoObjects, &[]),
         ("GetRollout", Read, Store, NoObjects, &[]),
-        ("ReplaceSchema", Schema, Store, AllTypes, &[]),
-        ("KeepSchema", Schema, Store, AllTypes, &[]),
-        ("ReleaseSchema", Schema, Store, AllTypes, &[]),
-        ("RetireSchema", Schema, Store, AllTypes, &[]),
-        ("StartRollout", Schema, Store, AllTypes, &[]),
-        ("StepRollout", Schema, Store, AllTypes, &[]),
-        ("FinishRollout", Schema, Store, AllTypes, &[]),
-        ("StopRollout", Schema, Store, AllTypes, &[]),
+        ("ReplaceSchema", Schema, Store, AllTypes, &[Await, Idempotency]),
+        ("KeepSchema", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
+        ("ReleaseSchema", Schema, Store, AllTypes, &[Await]),
+        ("RetireSchema", Schema, Store, AllTypes, &[Await]),
+        ("StartRollout", Schema, Store, AllTypes, &[Await]),
+        ("StepRollout", Schema, Store, AllTypes, &[Await]),
+        ("FinishRollout", Schema, Store, AllTypes, &[Await]),
+        ("StopRollout", Schema, Store, AllTypes, &[Await]),
     ]),
     ("quorate.v1.SchemaShadowService", &[
-        ("StartShadow", Schema, Store, AllTypes, &[]),
-        ("StopShadow", Schema, Store, AllTypes, &[]),
+        ("StartShadow", Schema, Store, AllTypes, &[DecidesNothing]),
+        ("StopShadow", Schema, Store, AllTypes, &[DecidesNothing]),
         ("ListShadowDifferences", Schema, Store, AllTypes, &[ReadOnly]),
         ("GetShadow", Read, Store, AllTypes, &[]),
         ("CheckUnderSchema", Read, Store, Obeys, &[Past]),
@@ -182,19 +198,19 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("DigestScope", Edge, Store, Obeys, &[]),
         ("ListPoints", Read, Store, NoObjects, &[]),
         ("WaitEnforced", Read, Store, NoObjects, &[AnyWriter]),
-        ("RemovePoint", Admin, Store, AllTypes, &[]),
-        ("SetPointMode", Admin, Store, Obeys, &[]),
+        ("RemovePoint", Admin, Store, AllTypes, &[DecidesNothing]),
+        ("SetPointMode", Admin, Store, Obeys, &[Await]),
     ]),
     ("quorate.v1.SuspensionService", &[
         // The types are those of the subjects.
-        ("Suspend", Suspend, Store, Obeys, &[]),
-        ("Resume", Suspend, Store, Obeys, &[]),
+        ("Suspend", Suspend, Store, Obeys, &[Await]),
+        ("Resume", Suspend, Store, Obeys, &[Await]),
         ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly]),
     ]),
     ("quorate.v1.StoreService", &[
-        ("GetStore", Read, Store, NoObjects, &[]),
+        ("GetStore", Read, Store, NoObjects, &[NoSchema]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("CreateStore", Admin, Cluster, AllTypes, &[]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
     ]),
     ("quorate.v1.BackupService", &[
@@ -223,12 +239,12 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("quorate.v1.ConnectorService", &[
         ("ListSources", Read, Store, Obeys, &[]),
         ("WaitForSource", Read, Store, NoObjects, &[]),
-        ("RegisterSource", Schema, Store, Obeys, &[]),
+        ("RegisterSource", Schema, Store, Obeys, &[DecidesNothing]),
         ("RemoveSource", Schema, Store, Obeys, &[]),
-        ("OpenSource", Connect, Store, Obeys, &[]),
-        ("ReleaseSource", Connect, Store, Obeys, &[]),
+        ("OpenSource", Connect, Store, Obeys, &[DecidesNothing]),
+        ("ReleaseSource", Connect, Store, Obeys, &[DecidesNothing]),
         ("Ingest", Connect, Store, Obeys, &[]),
-        ("BeginReconcile", Connect, Store, Obeys, &[]),
+        ("BeginReconcile", Connect, Store, Obeys, &[DecidesNothing]),
         ("Sweep", Connect, Store, Obeys, &[]),
         ("ConfirmSweep", Connect, Store, Obeys, &[]),
         ("ReadSourceRows", Connect, Store, Obeys, &[ReadOnly]),

@@ -91,6 +91,7 @@ pub(super) async fn write_model(
 ) -> Result<Response<WriteAuthorizationModelResponse>, Status> {
     let id = new_id(request.metadata(), ModelUlid::parse)?;
     let key = headers::idempotency_key(request.metadata())?;
+    let awaits = headers::awaits(request.metadata())?;
     let (call, message) = reach(services, request).await?;
     let text = models::to_text(message)?;
     note_what(|| summary::schema(&text, key.as_ref()));
@@ -98,7 +99,8 @@ pub(super) async fn write_model(
     let ModelAnswer { value: replayed, model, zookie } =
         written.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
-    Ok(with_model(with_state(headers::answer(message, replayed), zookie), model))
+    let response = with_model(with_state(headers::answer(message, replayed), zookie), model);
+    Ok(awaits.answer(services, call, zookie, response).await)
 }
 
 pub(super) async fn read_model(

@@ -32,6 +32,7 @@ pub(super) async fn write(
     request: Request<WriteRequest>,
 ) -> Result<Response<WriteResponse>, Status> {
     let key = headers::idempotency_key(request.metadata())?;
+    let awaits = headers::awaits(request.metadata())?;
     let times = write_times(request.metadata())?;
     let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
@@ -40,7 +41,9 @@ pub(super) async fn write(
     check_times(&write)?;
     if deletes && write.deletes.is_empty() && write.writes.is_empty() {
         // None of the tuples can exist, and the request allows missing ones.
-        return Ok(Response::new(WriteResponse {}));
+        let mut response = Response::new(WriteResponse {});
+        awaits.answer_at_once(response.metadata_mut().as_mut());
+        return Ok(response);
     }
     note_what(|| {
         let mut changes = summary::changed(&write.deletes, |key| format!("delete {key}"));
@@ -54,6 +57,7 @@ pub(super) async fn write(
     let written = services.openfga.write(call, write).await;
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     let response = with_state(headers::answer(WriteResponse {}, written.replayed), written.zookie);
+    let response = awaits.answer(services, call, written.zookie, response).await;
     Ok(if let Some(model) = model { with_model(response, model) } else { response })
 }
 

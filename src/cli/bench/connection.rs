@@ -138,7 +138,11 @@ impl NodeConnection {
         A: Message + Default + Send + 'static,
     {
         self.ready().await?;
-        let request = self.metadata.request(operation.body.clone());
+        let mut request = self.metadata.request(operation.body.clone());
+        // Its message names a store of its own.
+        if operation.call == Call::OpenfgaCheck {
+            request.metadata_mut().remove("quorate-store");
+        }
         self.grpc.unary(request, path(operation.call), BytesCodec::<A>::new()).await
     }
 

@@ -53,6 +53,8 @@ const MIN_TOKEN_BYTES: usize = 32;
 const NEW_ID: &str = "quorate-scim-id";
 const REPEATED: &str = "quorate-scim-repeated";
 const NOT_HELD: &str = "quorate-scim-not-held";
+/// The metadata of a node's writes that a client would rely on in vain.
+const UNSUPPORTED: [&str; 4] = ["quorate-await", "quorate-idempotency-key", "quorate-schema-version", "quorate-store"];
 
 /// The tokens that a provider may present: the lines of a file.
 #[derive(Debug)]
@@ -357,6 +359,9 @@ fn read(head: &Parts, body: Bytes) -> Result<ScimRequest, ScimError> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         Ok((decoded(name)?, decoded(&value.replace('+', " "))?))
     };
+    if let Some(name) = UNSUPPORTED.into_iter().find(|name| head.headers.contains_key(*name)) {
+        return Err(ScimError::invalid("invalidSyntax", format!("{name} is not supported by SCIM; omit it")));
+    }
     let is_id = |id: &String| id.len() == new_id().len() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     Ok(ScimRequest {
         method: head.method.clone(),
