@@ -94,8 +94,13 @@ pub trait StoreApi: Sync {
     fn newest(&self) -> impl Future<Output = ClusterResult<String>> + Send;
     /// The sources of `quorate connect run`.
     fn sources(&self) -> impl Future<Output = ClusterResult<Vec<Source>>> + Send;
-    /// `Watch`. Without a start, all relationships come first.
-    fn watch(&self, request: WatchRequest) -> impl Future<Output = Result<Self::Changes, ChangeStreamError>> + Send;
+    /// `Watch`, with the hash of the history in each message. Without a start, all relationships come first; with one,
+    /// `history_hash` is the hash that came with it, or empty.
+    fn watch(
+        &self,
+        request: WatchRequest,
+        history_hash: &str,
+    ) -> impl Future<Output = Result<Self::Changes, ChangeStreamError>> + Send;
     /// `Follow`, without registering as an enforcement point.
     fn follow(&self, scope: FollowScope) -> impl Future<Output = Result<Self::Scope, ChangeStreamError>> + Send;
 }

@@ -28,7 +28,7 @@ pub fn from_suspension_update(update: &SuspensionUpdate) -> PointSuspensions {
             None => resumed.push(subject),
         }
     }
-    PointSuspensions { index: update.index.index(), kind: kind.into(), suspended, resumed }
+    PointSuspensions { index: update.index.index(), kind: kind.into(), suspended, resumed, history_hash: 0 }
 }
 
 /// Reads an update.

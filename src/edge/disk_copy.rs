@@ -200,7 +200,7 @@ impl DiskCopy {
         if let Some(floors) = &state.sent_floors {
             writer.message(Message::Floors(floors.clone()))?;
         }
-        writer.message(Message::Loaded(Loaded { index, time_ms: state.time.0 }))?;
+        writer.message(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash: state.history_hash }))?;
         writer.put(&[])?;
         let hash = writer.hash.finalize();
         writer.inner.write_all(hash.as_bytes())?;
@@ -347,16 +347,19 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<D
     let mut copied = None;
     loop {
         let is_over = tokio::select! {
+            biased;
+            // At once: the next process must not answer from it, however this one ends.
+            () = shared.copy_is_void.notified() => {
+                copied = None;
+                pause = FIRST_COPY_DELAY;
+                if let Err(error) = folder.forget() {
+                    tracing::error!(%error, "the copy on disk is wrong and cannot be removed; remove the folder");
+                }
+                continue;
+            }
             () = tokio::time::sleep(pause) => false,
             () = shared.stop.cancelled() => true,
         };
-        if shared.is_discarded() {
-            // The next process must not continue from a wrong state.
-            copied = None;
-            if let Err(error) = folder.forget() {
-                tracing::error!(%error, "the copy on disk is wrong and cannot be removed; remove the folder");
-            }
-        }
         // Read before the state: the age of a state is also an upper bound for later ones.
         let fresh = shared.staleness.latest();
         if let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) {

@@ -83,7 +83,7 @@ fn current_answer(state: &State, item: &CheckItem) -> Option<Permissionship> {
 }
 
 async fn compare_digest(shared: &Arc<Shared>) {
-    let Some(state) = shared.state.load_full() else { return };
+    let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) else { return };
     let index = state.revision().index();
     let questions = from_questions(&shared.settings.questions);
     let ask = shared.cluster.read(DigestScopeRequest { questions, index }, DIGEST_TIMEOUT, |channel, request| {

@@ -44,10 +44,10 @@ impl PartialReplica {
         Ok(())
     }
 
-    /// The state from which a stream can continue: its lineage and index.
+    /// The state from which a stream can continue: its lineage, its index, and the proof of its history.
     #[must_use]
     pub fn reached(&self) -> Option<HeldState> {
-        self.0.held().map(|(lineage, index)| HeldState { lineage, index: index.index() })
+        self.0.held_state()
     }
 
     /// The newest state, if it was not returned before.

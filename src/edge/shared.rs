@@ -45,20 +45,22 @@ pub(crate) struct Shared {
     pub(crate) instance: u64,
     /// Whether it is in shadow for the types that other points enforce.
     pub(crate) is_shadow: bool,
-    /// Replaced when the edge follows another cluster: indexes of two clusters cannot be compared.
+    /// Replaced when the edge follows another history: the indexes of two cannot be compared.
     pub(crate) point: ArcSwap<EnforcementPoint>,
     pub(crate) state: ArcSwapOption<State>,
     /// The index of the state. Notified of each new state and each lease.
     pub(crate) changed: watch::Sender<u64>,
     /// Notified when everything must be loaded again.
     pub(crate) reload_needed: Notify,
+    /// Notified when the copy on disk must not be used any more.
+    pub(crate) copy_is_void: Notify,
     pub(crate) staleness: Staleness,
     /// The greatest age in milliseconds of the state by which the edge may decide without a lease, as agreed with the
     /// cluster; 0 if it may not.
     agreed_staleness_ms: AtomicU64,
     /// The cluster's ceiling in milliseconds.
     pub(crate) ceiling_ms: AtomicU64,
-    /// Whether the state is known to be wrong.
+    /// Whether the state must not be answered from: it is wrong, or the cluster has refused this edge.
     discarded: AtomicBool,
     /// The failure of the last stream, until there is a lease.
     pub(crate) last_failure: watch::Sender<Option<NotReady>>,
@@ -95,6 +97,7 @@ impl Shared {
             state: ArcSwapOption::empty(),
             changed: watch::Sender::new(0),
             reload_needed: Notify::new(),
+            copy_is_void: Notify::new(),
             staleness: Staleness::default(),
             agreed_staleness_ms: AtomicU64::new(0),
             discarded: AtomicBool::new(false),
@@ -309,15 +312,16 @@ impl Shared {
         self.reload_needed.notify_one();
     }
 
-    /// Stops answering from the current state, here and in the followers.
+    /// Stops answering from the current state, here, in the followers, and in the next process.
     pub(crate) fn discard(&self) {
         self.discarded.store(true, Relaxed);
         self.point.load().fenced();
         self.staleness.forget();
         self.downstream.discard();
+        self.copy_is_void.notify_one();
     }
 
-    /// Whether the state is known to be wrong.
+    /// Whether the state must not be answered from.
     pub(crate) fn is_discarded(&self) -> bool {
         self.discarded.load(Relaxed)
     }
@@ -327,11 +331,11 @@ impl Shared {
         self.discarded.store(false, Relaxed);
     }
 
-    /// Discards a state of another cluster, or of one that was restored.
+    /// Discards the state, and all that is known of its indexes: those of the next one may be lower. Its modes stay in force
+    /// until there is a next one.
     pub(crate) fn reset(&self) {
-        self.point.swap(Arc::default()).fenced();
-        self.staleness.forget();
-        self.state.store(None);
+        self.discard();
+        self.point.store(Arc::default());
         self.downstream.reset();
     }
 }

@@ -44,6 +44,8 @@ pub(crate) fn to_suspended(sent: &SentSuspensions) -> SuspendedSubjects {
 /// The relationships of the scope at one index, with the schema of that index.
 pub(crate) struct State {
     pub(crate) zookie: Zookie,
+    /// The hash of the cluster's log up to this state; 0 if its source has none.
+    pub(crate) history_hash: u64,
     /// The index of the last change to the relationships, the schemas or the suspensions.
     pub(crate) changed: Revision,
     pub(crate) view: GraphView,

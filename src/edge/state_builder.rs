@@ -22,8 +22,8 @@ use quorate_wire::authzed::v1::RelationshipUpdate;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::{
-    FollowedChanges, FollowedRelationships, FollowedRollout, FollowedSchema, Following, Loaded, PointFloors, PointMode,
-    PointModes, PointSuspensions, Progress, TypeMode,
+    FollowedChanges, FollowedRelationships, FollowedRollout, FollowedSchema, Following, HeldState, Loaded, PointFloors,
+    PointMode, PointModes, PointSuspensions, Progress, TypeMode,
 };
 
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
@@ -70,6 +70,7 @@ struct Content {
     reached: GraphRevision,
     schemas: Arc<Schemas>,
     at: Revision,
+    history_hash: u64,
     suspensions: SentSuspensions,
     /// The index of the last change to the relationships, the schemas or the suspensions.
     changed: Revision,
@@ -82,6 +83,12 @@ impl StateBuilder {
     /// The state from which a node may continue: its lineage and its index.
     pub(crate) fn held(&self) -> Option<(u64, Revision)> {
         self.held.as_ref().map(|held| (self.lineage, held.at))
+    }
+
+    /// The same as a message, with the proof of its history.
+    pub(crate) fn held_state(&self) -> Option<HeldState> {
+        let held = self.held.as_ref()?;
+        Some(HeldState { lineage: self.lineage, index: held.at.index(), history_hash: Some(held.history_hash) })
     }
 
     /// Forgets everything, so that the next stream starts from the beginning.
@@ -112,7 +119,7 @@ impl StateBuilder {
         let index = Revision::new(message.index);
         match &mut self.held {
             Some(held) if !message.reloads && self.loading.is_none() => {
-                held.advance(index)?;
+                held.advance(index, message.history_hash)?;
                 if !schemas.relations.is_subset(&held.schemas.relations) {
                     return Err(StateBuilderError::OutOfOrder("changes to relationships that it did not send"));
                 }
@@ -157,7 +164,7 @@ impl StateBuilder {
             }
             held.suspensions = None;
         }
-        held.reach(message.index, message.time_ms)
+        held.reach(message.index, message.history_hash, message.time_ms)
     }
 
     /// Changes who is suspended, or takes a page of all of them.
@@ -167,7 +174,7 @@ impl StateBuilder {
             SuspensionUpdateKind::Change => {
                 let held = self.held.as_mut().filter(|held| self.loading.is_none() && held.suspensions.is_some());
                 let held = held.ok_or(StateBuilderError::OutOfOrder("changes of suspensions"))?;
-                held.advance(update.index)?;
+                held.advance(update.index, message.history_hash)?;
                 update.apply_to(held.suspensions.get_or_insert_default());
                 held.changed = update.index;
                 held.is_new = true;
@@ -201,7 +208,7 @@ impl StateBuilder {
         let held =
             self.held.as_mut().filter(|_| self.loading.is_none()).ok_or(StateBuilderError::OutOfOrder("changes"))?;
         let index = Revision::new(message.index);
-        held.advance(index)?;
+        held.advance(index, message.history_hash)?;
         for RelationshipUpdate { operation, relationship } in message.updates {
             let tuple = to_stored_tuple(relationship.unwrap_or_default())?;
             match Operation::try_from(operation) {
@@ -220,7 +227,7 @@ impl StateBuilder {
     pub(crate) fn progress(&mut self, message: &Progress) -> Result<(), StateBuilderError> {
         match &mut self.held {
             // The old state does not change while a new one is being loaded.
-            Some(held) if self.loading.is_none() => held.reach(message.index, message.time_ms),
+            Some(held) if self.loading.is_none() => held.reach(message.index, message.history_hash, message.time_ms),
             Some(_) | None => Ok(()),
         }
     }
@@ -288,6 +295,7 @@ impl StateBuilder {
         let zookie = Zookie { lineage: self.lineage, shard: 0, revision: held.at, store: StoreId::new(self.store) };
         Some(State {
             zookie,
+            history_hash: held.history_hash,
             changed: held.changed,
             view,
             schemas: Arc::clone(&held.schemas),
@@ -312,6 +320,7 @@ impl Content {
             reached,
             schemas,
             at,
+            history_hash: 0,
             suspensions: None,
             changed: at,
             time: TimestampMs::default(),
@@ -319,16 +328,17 @@ impl Content {
         }
     }
 
-    fn advance(&mut self, index: Revision) -> Result<(), StateBuilderError> {
+    fn advance(&mut self, index: Revision, history_hash: u64) -> Result<(), StateBuilderError> {
         if index < self.at {
             return Err(StateBuilderError::OutOfOrder("an earlier index"));
         }
         self.at = index;
+        self.history_hash = history_hash;
         Ok(())
     }
 
-    fn reach(&mut self, index: u64, time_ms: u64) -> Result<(), StateBuilderError> {
-        self.advance(Revision::new(index))?;
+    fn reach(&mut self, index: u64, history_hash: u64, time_ms: u64) -> Result<(), StateBuilderError> {
+        self.advance(Revision::new(index), history_hash)?;
         // The clocks of the nodes differ a little. A time that is much earlier follows a wrong one, or its repair.
         let time = TimestampMs(time_ms);
         self.time = if ClockGuard::agree(self.time, time) { self.time.max(time) } else { time };
@@ -366,7 +376,8 @@ fn read(message: &FollowedSchema) -> Result<Schemas, StateBuilderError> {
 
 /// Whether two messages describe the same schemas and relations, whatever their indexes.
 fn is_same(message: &FollowedSchema, other: &FollowedSchema) -> bool {
-    let FollowedSchema { index: _, written_at, schema, language, rollout, reloads: _, relations } = message;
+    let FollowedSchema { index: _, written_at, schema, language, rollout, reloads: _, relations, history_hash: _ } =
+        message;
     *written_at == other.written_at
         && *schema == other.schema
         && *language == other.language

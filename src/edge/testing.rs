@@ -95,7 +95,7 @@ pub(crate) fn page(written_at: u64, tuples: &[&str]) -> Message {
 }
 
 pub(crate) fn loaded(index: u64) -> Message {
-    Message::Loaded(Loaded { index, time_ms: 1000 })
+    Message::Loaded(Loaded { index, time_ms: 1000, history_hash: 0 })
 }
 
 /// Relationships, each after `+` or `-`.
@@ -105,11 +105,11 @@ pub(crate) fn changes(index: u64, updates: &[&str]) -> Message {
         let operation = if sign == "+" { Operation::Touch } else { Operation::Delete };
         RelationshipUpdate { operation: operation.into(), relationship: Some(from_tuple(&tuple(text))) }
     };
-    Message::Changes(FollowedChanges { index, updates: updates.iter().map(update).collect() })
+    Message::Changes(FollowedChanges { index, updates: updates.iter().map(update).collect(), history_hash: 0 })
 }
 
 pub(crate) fn progress(index: u64) -> Message {
-    Message::Progress(Progress { index, time_ms: 2000 })
+    Message::Progress(Progress { index, time_ms: 2000, history_hash: 0 })
 }
 
 /// Waits until something holds.

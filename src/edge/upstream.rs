@@ -1,5 +1,8 @@
 //! Follows the cluster by one stream from any node, or from an edge that serves others, and renews the lease on it.
 //! When a stream ends, the next one continues it; the current lease stays valid meanwhile.
+//!
+//! Invariant: the edge answers only from the history of its cluster, and only while the cluster would serve it. If it learns
+//! otherwise, it answers nothing before it has loaded everything again: `max_staleness` is for a cluster that cannot be reached.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,9 +17,7 @@ use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Request;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::point_suspensions::Kind;
-use quorate_wire::quorate::v1::{
-    FollowRequest, FollowResponse, FollowScope, HeldState, LeaseGranted, Progress, Registered,
-};
+use quorate_wire::quorate::v1::{FollowRequest, FollowResponse, FollowScope, LeaseGranted, Progress, Registered};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,6 +26,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::clock;
 use crate::downstream::BacklogMessage;
+use crate::error_info::ErrorInfo;
 use crate::lease_session::LeaseSession;
 use crate::missing_definitions::RequestedScope;
 use crate::not_ready::{NotReady, NotReadyReason};
@@ -65,7 +67,7 @@ const MESSAGE_BYTES: usize = 64 << 20;
 /// With this metadata, an edge promises to answer only from the relationships that it receives, and to send other
 /// questions to a node that answers from the latest state. Then writes that do not change these relationships need not
 /// wait for it.
-const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
+pub(crate) const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
 
 /// Why a stream has ended.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +96,18 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 impl StreamEnd {
+    /// Whether the cluster has said that the key, the store or the permissions of this edge are gone. Other refusals may be
+    /// those of an overloaded node, or of a proxy.
+    fn is_rejection(&self) -> bool {
+        const REASONS: [&str; 3] = ["PERMISSION_DENIED", "SCOPE_MISSING", "UNKNOWN_STORE"];
+        let Self::ByNode(status) = self else { return false };
+        let ErrorInfo { reason, metadata } = ErrorInfo::from_status(status);
+        // A stream that ends with its key has no details.
+        status.code() == Code::Unauthenticated
+            || REASONS.contains(&reason.as_str())
+            || metadata.contains_key("definition_name")
+    }
+
     /// The obstacle that this failure means for answers, if any.
     fn obstacle(&self) -> Option<NotReady> {
         let (kind, message) = match self {
@@ -179,6 +193,9 @@ impl Upstream {
             if begin.elapsed() > MAX_BACKOFF {
                 backoff = FIRST_BACKOFF;
             }
+            if ended.is_rejection() {
+                self.start_over();
+            }
             if !self.narrow_scope(&ended) {
                 self.prepare_next_node(&ended);
             }
@@ -189,6 +206,13 @@ impl Upstream {
             backoff = (2 * backoff).min(MAX_BACKOFF);
         }
         self.shared.point.load().fenced();
+    }
+
+    /// Answers nothing before everything is loaded again, at whatever index.
+    fn start_over(&mut self) {
+        self.shared.reset();
+        self.builder.forget();
+        self.is_known = false;
     }
 
     /// Whether the stream ended only because the schema lacks what some questions are about: then the same node can send
@@ -220,10 +244,7 @@ impl Upstream {
                 self.builder.forget();
                 self.scope_request.failed();
             }
-            StreamEnd::Reload => {
-                self.builder.forget();
-                self.is_known = false;
-            }
+            StreamEnd::Reload => self.start_over(),
             StreamEnd::Unreachable(_)
             | StreamEnd::ByNode(_)
             | StreamEnd::Silent
@@ -247,7 +268,7 @@ impl Upstream {
         let shared = Arc::clone(&self.shared);
         let endpoints = &shared.settings.ways;
         let (to_node, outgoing) = mpsc::channel(MAX_OUTGOING_MESSAGES);
-        let held = self.builder.held().map(|(lineage, at)| HeldState { lineage, index: at.index() });
+        let held = self.builder.held_state();
         let (questions, held) = match &self.scope_request {
             RequestedScope::Known(known) => (known, None),
             RequestedScope::All | RequestedScope::Rest | RequestedScope::AllOrNone => {
@@ -345,10 +366,11 @@ impl Upstream {
         };
         match message.message {
             Some(Message::Following(following)) => {
-                let before = self.shared.state.load().as_ref().map(|state| state.zookie.lineage);
-                if before.is_some_and(|lineage| lineage != following.lineage) {
-                    self.shared.reset();
-                    self.is_known = false;
+                let before =
+                    self.shared.state.load().as_ref().map(|state| (state.zookie.lineage, state.zookie.store.get()));
+                if before.is_some_and(|before| before != (following.lineage, following.store)) {
+                    self.start_over();
+                    self.shared.state.store(None);
                 }
                 self.builder.following(&following)?;
                 let is_reached = |it: &mut NotReady| it.kind == NotReadyReason::Unreachable;
@@ -359,6 +381,11 @@ impl Upstream {
             }
             Some(Message::Schema(schema)) => {
                 let index = schema.index;
+                // Nodes of earlier builds do not say so, but no source loads an older state than the one that it was offered.
+                if schema.reloads && self.builder.held().is_some_and(|(_, held)| index < held.index()) {
+                    tracing::warn!(index, "the cluster has gone back behind the state of this edge");
+                    return Err(StreamEnd::Reload);
+                }
                 self.builder.schema(schema)?;
                 if let Some(schemas) = self.builder.schemas() {
                     self.pass_on(index, || BacklogMessage::Schema(schemas));
@@ -380,7 +407,8 @@ impl Upstream {
                 if let Some(left_out) = self.scope_request.loaded(&self.shared.settings.questions) {
                     return Err(StreamEnd::PartialScope(left_out));
                 }
-                let progress = Progress { index: loaded.index, time_ms: loaded.time_ms };
+                let progress =
+                    Progress { index: loaded.index, time_ms: loaded.time_ms, history_hash: loaded.history_hash };
                 self.pass_on(loaded.index, || BacklogMessage::Progress(progress));
                 if !session.is_loaded && !self.is_known {
                     session.register(&self.shared, self.predecessor);
@@ -408,7 +436,6 @@ impl Upstream {
             }
             Some(Message::Fenced(fenced)) if fenced.discard => {
                 tracing::warn!(reason = %fenced.reason, "the data of this edge may be wrong");
-                self.shared.discard();
                 return Err(StreamEnd::Reload);
             }
             Some(Message::Fenced(fenced)) => {
@@ -511,7 +538,8 @@ impl Upstream {
         let shared = &self.shared;
         let is_older = |held: Revision, lineage: u64| {
             let shown = shared.state.load();
-            shown.as_ref().is_some_and(|shown| shown.zookie.lineage == lineage && shown.revision() > held)
+            let shown = shown.as_ref().filter(|_| !shared.is_discarded());
+            shown.is_some_and(|shown| shown.zookie.lineage == lineage && shown.revision() > held)
         };
         // The new source may be behind the previous one. Answers must never go back to an older state.
         if self.builder.held().is_none_or(|(lineage, held)| is_older(held, lineage)) {

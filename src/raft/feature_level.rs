@@ -76,6 +76,8 @@ impl FeatureLevel {
     pub const MODEL_REPLACEMENTS: Self = Self(10);
     /// The nodes of some regions can hold read leases, and writes wait for them.
     pub const LOCAL_READS: Self = Self(11);
+    /// Each state of the retained history keeps a hash of the log up to it.
+    pub const HISTORY_HASHES: Self = Self(11);
 
     /// The highest level that this program implements.
     pub const NEWEST: Self = Self(11);

@@ -16,7 +16,7 @@ use quorate_core::model::{
     limits,
 };
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::{ChangeRecord, ReadView};
+use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -119,6 +119,12 @@ pub struct WatchService {
 impl WatchService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
         Self { backend: Arc::clone(backend) }
+    }
+
+    /// A hash of the log up to `at`, which this node has applied; 0 if it keeps none. With it, whoever follows the changes
+    /// can show later which history it has followed.
+    pub fn history_hash(&self, at: Revision) -> Result<u64, Error> {
+        Ok(history_hashes::get(self.backend.views()?.key_values(), at)?)
     }
 
     /// Begins to watch. `RevisionExpired` means that the start is older than the retained history.

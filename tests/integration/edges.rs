@@ -10,10 +10,12 @@ mod disconnected;
 mod downstream;
 mod floors;
 mod key_bindings;
+mod lost_history;
 mod openfga;
 mod pages;
 mod pauses;
 pub(crate) mod process;
+mod rejected;
 mod rules;
 mod shadow;
 mod silent_nodes;
@@ -21,6 +23,8 @@ mod suspensions;
 mod tls;
 mod tokens;
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use process::Edge;
@@ -28,7 +32,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Request};
 
 use crate::harness::wire::authzed::{RelationshipUpdate, WriteRelationshipsRequest};
-use crate::harness::{Client, Cluster, Fault, SETTLE_LIMIT, at_least, delete, eventually, fully, touch, within};
+use crate::harness::{Client, Cluster, Fault, KEY, SETTLE_LIMIT, at_least, delete, eventually, fully, touch, within};
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
 const QUESTION: &str = "document:plan#view@user:tom";
@@ -42,6 +46,24 @@ async fn enforce(client: &Client, update: RelationshipUpdate) -> MetadataMap {
     let said = written.metadata().get("quorate-enforced").map(|value| value.as_bytes().to_vec());
     assert_eq!(said.as_deref(), Some(&b"true"[..]), "{:?}", written.metadata());
     written.metadata().clone()
+}
+
+/// Writes a key file in `folder` by which [`KEY`] may follow an edge, and returns its path.
+fn key_file_for_followers(folder: &Path) -> String {
+    let file = folder.join("keys.toml");
+    let hash = blake3::hash(KEY.as_bytes()).to_hex();
+    fs::write(&file, format!("[[key]]\nname = \"edges\"\nhash = \"{hash}\"\nscopes = [\"edge\", \"read\"]\n"))
+        .expect("writable");
+    file.display().to_string()
+}
+
+/// Waits until `edge` gives this answer.
+async fn comes_to(edge: &Edge, question: &str, expected: Result<bool, Code>) {
+    eventually("the edge answers as expected", SETTLE_LIMIT, async || {
+        let answer = edge.allows(question).await;
+        if answer == expected { Ok(()) } else { Err(format!("{question}: {answer:?}\n{}", edge.log())) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

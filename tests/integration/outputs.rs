@@ -17,8 +17,8 @@ use tokio::process::{Child, Command};
 
 use crate::harness::wire::authzed::{LookupResourcesRequest, RelationshipUpdate};
 use crate::harness::{
-    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, delete, eventually, exchange, filter, fully, run_at,
-    run_command, say, touch,
+    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, copy_folder, delete, eventually, exchange, filter,
+    fully, put_back, run_at, run_command, say, touch,
 };
 
 const SCHEMA: &str = "
@@ -378,6 +378,53 @@ async fn an_output_begins_anew_where_history_was_given_up() {
     let ran = run().await;
     assert!(ran.code == Some(0) && ran.err.contains("configuration of the output has changed"), "{ran:?}");
     assert!(bench.told("all.jsonl").relationships.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_output_begins_anew_if_the_volumes_of_all_nodes_went_back() {
+    let mut bench = Bench::new().await;
+    let (address, _) = bench.cluster.spare_addresses();
+    let postgres = Postgres::start(address).await;
+    bench.write("all.toml", "name = \"all\"");
+    let [ahead, passed] = ["ahead.jsonl", "passed.jsonl"].map(|name| bench.path(name).display().to_string());
+    let url = postgres.as_ref().map(Postgres::url);
+    let later: Vec<&String> = [&passed].into_iter().chain(&url).collect();
+    let begins_anew = async |bench: &Bench, to: &str| {
+        let mut command = bench.command("run", "all.toml", to, &["--once"]);
+        command.envs(postgres.as_ref().map(Postgres::secret));
+        let ran = run_command(command, SETTLE_LIMIT).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        ran.err.contains("everything is written again")
+    };
+    let fill = async |bench: &Bench, user: &str, count: usize| {
+        for n in 0..count {
+            bench.cluster.client(0).write([touch(&format!("document:d{n}#viewer@user:{user}"))]).await.expect("valid");
+        }
+    };
+    let image = bench.path("image");
+    for to in later.iter().copied().chain([&ahead]) {
+        assert!(begins_anew(&bench, to).await);
+    }
+    bench.cluster.nodes[0].stop().await;
+    copy_folder(&bench.cluster.nodes[0].data, &image);
+    bench.cluster.nodes[0].start().await;
+    bench.cluster.leader().await;
+    fill(&bench, "lost", 5).await;
+    for to in later.iter().copied().chain([&ahead]) {
+        assert!(!begins_anew(&bench, to).await, "a restart changes no history");
+    }
+
+    bench.cluster.nodes[0].kill();
+    put_back(&image, &bench.cluster.nodes[0].data);
+    bench.cluster.nodes[0].start().await;
+    bench.cluster.leader().await;
+    assert!(begins_anew(&bench, &ahead).await);
+    assert!(bench.told("ahead.jsonl").relationships.is_empty());
+    fill(&bench, "tom", 10).await;
+    for to in later {
+        assert!(begins_anew(&bench, to).await, "{to}");
+    }
+    assert_eq!(bench.told("passed.jsonl").relationships, bench.relationships().await);
 }
 
 /// Tables and rows in one database.

@@ -217,7 +217,7 @@ impl Process {
         match event {
             PointEvent::Following { lineage, continues, .. } => {
                 if !continues {
-                    *held = Some(PointPosition { lineage, index: Revision::ZERO });
+                    *held = Some(PointPosition { lineage, index: Revision::ZERO, history_hash: None });
                 }
             }
             PointEvent::Schema(_)

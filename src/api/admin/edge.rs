@@ -63,13 +63,19 @@ impl EdgeService for Edge {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
         };
         let questions = to_questions(call.language, scope.questions).map_err(to_status)?;
-        let held = scope.held.map(|held| PointPosition { lineage: held.lineage, index: Revision::new(held.index) });
+        let held = scope.held.map(|held| PointPosition {
+            lineage: held.lineage,
+            index: Revision::new(held.index),
+            history_hash: held.history_hash,
+        });
         let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions: scope.knows_suspensions };
         // A point that disconnects in the middle has made no error.
         let words = words.take_while(|word| std::future::ready(word.is_ok()));
         let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_word).boxed();
         let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
-        let responses = ReceiverStream::new(events).map(|event| event.map(from_event).map_err(to_status));
+        let services = Arc::clone(&self.services);
+        let responses = ReceiverStream::new(events).map(move |event| from_event(&services, event?));
+        let responses = responses.map(|response| response.map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }
 
@@ -217,23 +223,26 @@ fn to_word(request: wire::FollowRequest) -> Result<PointMessage, Error> {
     }
 }
 
-fn from_event(event: PointEvent) -> wire::FollowResponse {
+fn from_event(services: &Services, event: PointEvent) -> Result<wire::FollowResponse, Error> {
+    let hash = |index| services.watches.history_hash(index);
     let message = match event {
         PointEvent::Following { lineage, store, continues } => {
             Message::Following(wire::Following { lineage, store: store.get(), continues })
         }
-        PointEvent::Schema(schema) => Message::Schema(from_schema(schema)),
+        PointEvent::Schema(schema) => Message::Schema(from_schema(hash(schema.index)?, schema)),
         PointEvent::Relationships(rows) => Message::Relationships(wire::FollowedRelationships {
             relationships: rows.iter().map(|row| from_tuple(&row.tuple)).collect(),
             written_at: rows.iter().map(|row| row.written_at.index()).collect(),
         }),
-        PointEvent::Loaded { index, time } => Message::Loaded(wire::Loaded { index: index.index(), time_ms: time.0 }),
+        PointEvent::Loaded { index, time } => {
+            Message::Loaded(wire::Loaded { index: index.index(), time_ms: time.0, history_hash: hash(index)? })
+        }
         PointEvent::Changes { index, updates } => {
             let updates = updates.iter().map(from_update).collect();
-            Message::Changes(wire::FollowedChanges { index: index.index(), updates })
+            Message::Changes(wire::FollowedChanges { index: index.index(), updates, history_hash: hash(index)? })
         }
         PointEvent::Progress { index, time } => {
-            Message::Progress(wire::Progress { index: index.index(), time_ms: time.0 })
+            Message::Progress(wire::Progress { index: index.index(), time_ms: time.0, history_hash: hash(index)? })
         }
         PointEvent::Registered { instance, at, lease, max_staleness } => {
             let lease_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
@@ -251,10 +260,13 @@ fn from_event(event: PointEvent) -> wire::FollowResponse {
             index: floors.version.index(),
             floors: floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).collect(),
         }),
-        PointEvent::Suspensions(update) => Message::Suspensions(from_suspension_update(&update)),
-        PointEvent::Fenced { reason } => Message::Fenced(wire::Fenced { reason, discard: false }),
+        PointEvent::Suspensions(update) => Message::Suspensions(wire::PointSuspensions {
+            history_hash: hash(update.index)?,
+            ..from_suspension_update(&update)
+        }),
+        PointEvent::Fenced { reason, discard } => Message::Fenced(wire::Fenced { reason, discard }),
     };
-    wire::FollowResponse { message: Some(message) }
+    Ok(wire::FollowResponse { message: Some(message) })
 }
 
 /// Converts a duration to milliseconds, rounded down.
@@ -262,7 +274,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX - 1)
 }
 
-fn from_schema(schema: FollowedSchema) -> wire::FollowedSchema {
+fn from_schema(history_hash: u64, schema: FollowedSchema) -> wire::FollowedSchema {
     let rollout = schema.rollout.map(|(rollout, text)| wire::FollowedRollout {
         version: rollout.version.to_string(),
         by_resource: rollout.by == RolloutBy::Resource,
@@ -282,6 +294,7 @@ fn from_schema(schema: FollowedSchema) -> wire::FollowedSchema {
         rollout,
         reloads: schema.reloads,
         relations: relations.collect(),
+        history_hash,
     }
 }
 

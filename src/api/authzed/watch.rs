@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use prost_types::Struct;
+use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::Services;
+use quorate_service::{Services, WatchStart};
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,6 +25,9 @@ const SNAPSHOT: &str = "quorate-watch-snapshot";
 /// Request metadata that asks for the time, the key and the reason of each write. Earlier nodes ignore it, which they
 /// would not without the `x-`.
 const RECORDS: &str = "x-quorate-watch-records";
+/// Request metadata that asks for the hash of the history with each token. Its value is the hash that came with the start
+/// token, or empty.
+const HISTORY_HASH: &str = "x-quorate-watch-history-hash";
 
 /// Serves watches.
 pub(crate) struct Watch {
@@ -45,6 +50,32 @@ fn wants(metadata: &MetadataMap, name: &'static str) -> Result<bool, Error> {
     }
 }
 
+/// The hash of the history up to the state that `token` names; empty if the cluster keeps none.
+fn history_hash(services: &Services, token: &str) -> Result<String, Error> {
+    let hash = services.watches.history_hash(Zookie::decode(token)?.revision)?;
+    Ok(if hash == 0 { String::new() } else { format!("{hash:016x}") })
+}
+
+/// Refuses a start whose index the cluster has used for other entries than the client has followed.
+fn require_history(services: &Services, start: &WatchStart, followed: &[u8]) -> Result<(), Error> {
+    const LOST: &str = "the token names a state that is not part of this cluster's history, as after the volumes of all \
+                        nodes were set back; start again with a snapshot";
+    let WatchStart::After(token) = start else { return Ok(()) };
+    let is_own = followed.is_empty() || history_hash(services, token)?.as_bytes() == followed;
+    if is_own { Ok(()) } else { Err(Error::new(ErrorCode::ZookieFromFuture, LOST)) }
+}
+
+/// Adds the hash to a message with a token, as the third entry of `full_revision_metadata`. Without it, there are two at most,
+/// so no caller's metadata can pass for it.
+fn with_history_hash(services: &Services, mut response: WatchResponse) -> Result<WatchResponse, Error> {
+    if let Some(token) = &response.changes_through {
+        let fields = [("history_hash".to_owned(), history_hash(services, &token.token)?.into())];
+        response.full_revision_metadata.resize(2, Struct::default());
+        response.full_revision_metadata.push(Struct { fields: fields.into() });
+    }
+    Ok(response)
+}
+
 #[tonic::async_trait]
 impl WatchService for Watch {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
@@ -54,12 +85,22 @@ impl WatchService for Watch {
         let binding = binding(&request)?;
         let snapshot = wants(request.metadata(), SNAPSHOT).map_err(to_status)?;
         let with_records = wants(request.metadata(), RECORDS).map_err(to_status)?;
+        let followed = request.metadata().get(HISTORY_HASH).cloned();
         let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
         note_what(|| summary::watch(&watch));
         require_watch(&binding, &watch).map_err(to_status)?;
+        let start = watch.start.clone();
         let events = self.services.watches.watch(call, watch).await.map_err(to_status)?;
-        let to_response = move |event| convert::from_watch(event, with_records);
-        let responses = ReceiverStream::new(events).map(move |event| event.map(to_response).map_err(to_status));
+        // Only now this node has surely applied the start.
+        if let Some(followed) = &followed {
+            require_history(&self.services, &start, followed.as_bytes()).map_err(to_status)?;
+        }
+        let services = Arc::clone(&self.services);
+        let to_response = move |event| {
+            let response = convert::from_watch(event, with_records);
+            if followed.is_some() { with_history_hash(&services, response) } else { Ok(response) }
+        };
+        let responses = ReceiverStream::new(events).map(move |event| event.and_then(&to_response).map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }
 }

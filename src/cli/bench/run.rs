@@ -83,7 +83,8 @@ async fn start_points(
         Requirement::AtLeastAsFresh(token) => Zookie::decode(&token.token).ok(),
         _ => None,
     };
-    let held = held.map(|state| HeldState { lineage: state.lineage, index: state.revision.index() });
+    let held =
+        held.map(|state| HeldState { lineage: state.lineage, index: state.revision.index(), history_hash: None });
     SimulatedPoints::start(usize::from(count), nodes, metadata, held).await.map(Some)
 }
 

@@ -249,7 +249,7 @@ pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Res
 /// Enough for some hundred relationships, each with the longest context.
 const SCOPE_BYTES: usize = 64 << 20;
 /// The server's reasons if a stream cannot continue from the given state.
-const RESTART_REASONS: [&str; 3] = ["REVISION_EXPIRED", "FOREIGN_ZOOKIE", "INVALID_ZOOKIE"];
+const RESTART_REASONS: [&str; 4] = ["REVISION_EXPIRED", "FOREIGN_ZOOKIE", "INVALID_ZOOKIE", "ZOOKIE_FROM_FUTURE"];
 
 /// A client for one store of the cluster.
 pub(super) struct OutputClient {
@@ -321,9 +321,12 @@ impl StoreApi for OutputClient {
         Ok(listed.await.map_err(explain)?.sources)
     }
 
-    async fn watch(&self, request: WatchRequest) -> Result<Self::Changes, ChangeStreamError> {
+    async fn watch(&self, request: WatchRequest, history_hash: &str) -> Result<Self::Changes, ChangeStreamError> {
+        let damaged = |_| ChangeStreamError::Lost("the position is damaged".to_owned());
+        let history_hash = MetadataValue::try_from(history_hash).map_err(damaged)?;
         let stream = self.streams.read(async |node| {
             let mut request = Request::new(request.clone());
+            request.metadata_mut().insert("x-quorate-watch-history-hash", history_hash.clone());
             if request.get_ref().optional_start_cursor.is_none() {
                 request.metadata_mut().insert("quorate-watch-snapshot", MetadataValue::from_static("true"));
             }

@@ -131,15 +131,15 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         Some(reached) if reached.settings != settings => Some("the configuration of the output has changed".to_owned()),
         Some(_) => None,
     };
-    let after = target.reached().filter(|_| reason.is_none()).map(|reached| reached.zookie.clone());
-    let mut reader = match WatchReader::open(store, changes, after.as_deref()).await {
+    let after = target.reached().filter(|_| reason.is_none()).cloned();
+    let mut reader = match WatchReader::open(store, changes, after.as_ref()).await {
         Err(ChangeStreamError::Lost(why)) if after.is_some() => {
             reason = Some(why);
             WatchReader::open(store, changes, None).await?
         }
         opened => opened?,
     };
-    let mut at = after.as_deref().filter(|_| reason.is_none()).map(index).unwrap_or_default();
+    let mut at = after.filter(|_| reason.is_none()).map(|after| index(&after.zookie)).unwrap_or_default();
     match reason {
         Some(reason) => {
             run.metrics.snapshots.inc();
@@ -155,7 +155,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         let mut is_due = true;
         tokio::select! {
             biased;
-            () = run.stop.cancelled() => return target.settle(lag.age()).await,
+            () = run.stop.cancelled() => return target.settle(&reader.history_hash, lag.age()).await,
             () = lag.tick() => lag.poll_newest_state(store, at).await?,
             event = reader.next() => {
                 let event = event?;
@@ -176,7 +176,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         }
         if is_due {
             let since = Instant::now();
-            target.settle(lag.age()).await?;
+            target.settle(&reader.history_hash, lag.age()).await?;
             lag.settled(since, at, run.metrics);
             run.metrics.changes.inc_by(ahead as u64);
         }
@@ -238,9 +238,13 @@ pub(crate) trait Target: Send {
     fn reached(&self) -> Option<&OutputPosition>;
     /// Passes an event to the target. It may be lost until [`Self::settle`] returns.
     fn receive(&mut self, event: TargetEvent) -> impl Future<Output = Result<(), ConnectorError>> + Send;
-    /// Returns when all events and the position are stored. `age` is the time since nothing was missing, if it is
-    /// known.
-    fn settle(&mut self, age: Option<Duration>) -> impl Future<Output = Result<(), ConnectorError>> + Send;
+    /// Returns when all events and the position are stored. `history_hash` belongs to the last zookie, and `age` is the time
+    /// since nothing was missing, if it is known.
+    fn settle(
+        &mut self,
+        history_hash: &str,
+        age: Option<Duration>,
+    ) -> impl Future<Output = Result<(), ConnectorError>> + Send;
 }
 
 /// Reads a watch, and converts it to events for a target.
@@ -250,6 +254,8 @@ pub(super) struct WatchReader<M> {
     /// The relations that the sources in `without` own: nobody else writes to them.
     owned: BTreeSet<(String, String)>,
     is_whole: bool,
+    /// The hash of the history up to the last zookie; empty if the cluster keeps none.
+    history_hash: String,
 }
 
 impl<M: MessageStream<WatchResponse>> WatchReader<M> {
@@ -257,7 +263,7 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
     pub(super) async fn open<S: StoreApi<Changes = M>>(
         store: &S,
         changes: &RelationshipSelection,
-        after: Option<&str>,
+        after: Option<&OutputPosition>,
     ) -> Result<Self, ChangeStreamError> {
         let mut owned = BTreeSet::new();
         if !changes.without.is_empty() && after.is_none() {
@@ -268,22 +274,25 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
         let kinds = [WatchKind::IncludeRelationshipUpdates, WatchKind::IncludeCheckpoints];
         let request = WatchRequest {
             optional_object_types: Vec::new(),
-            optional_start_cursor: after.map(|token| ZedToken { token: token.to_owned() }),
+            optional_start_cursor: after.map(|after| ZedToken { token: after.zookie.clone() }),
             optional_relationship_filters: changes.filters(),
             optional_update_kinds: kinds.into_iter().map(i32::from).collect(),
         };
-        let messages = store.watch(request).await?;
-        Ok(Self { messages, without: changes.without.clone(), owned, is_whole: after.is_some() })
+        let history_hash = after.map(|after| after.history_hash.clone()).unwrap_or_default();
+        let messages = store.watch(request, &history_hash).await?;
+        Ok(Self { messages, without: changes.without.clone(), owned, is_whole: after.is_some(), history_hash })
     }
 
     /// The next event. Nothing is lost if the caller drops the future.
     pub(super) async fn next(&mut self) -> Result<TargetEvent, ChangeStreamError> {
         let message = self.messages.next().await?;
         let zookie = message.changes_through.unwrap_or_default().token;
+        let history_hash = message.full_revision_metadata.get(2).and_then(|third| text_of(third, "history_hash"));
+        history_hash.unwrap_or_default().clone_into(&mut self.history_hash);
         let updates = message.updates;
         let metadata = message.optional_transaction_metadata;
         if self.is_whole {
-            let source = metadata.as_ref().and_then(source_of);
+            let source = metadata.as_ref().and_then(|metadata| text_of(metadata, "source"));
             let is_left_out = source.is_some_and(|source| self.without.iter().any(|name| name == source));
             return Ok(if updates.is_empty() || is_left_out {
                 TargetEvent::Reached(zookie)
@@ -304,10 +313,9 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
     }
 }
 
-/// The source that wrote a transaction, from the metadata.
-fn source_of(metadata: &prost_types::Struct) -> Option<&str> {
-    match metadata.fields.get("source")?.kind.as_ref()? {
-        Kind::StringValue(name) => Some(name),
+fn text_of<'m>(metadata: &'m prost_types::Struct, field: &str) -> Option<&'m str> {
+    match metadata.fields.get(field)?.kind.as_ref()? {
+        Kind::StringValue(text) => Some(text),
         _ => None,
     }
 }
@@ -357,6 +365,7 @@ mod tests {
             without: vec!["crm".to_owned()],
             owned: [("document".to_owned(), "parent".to_owned())].into(),
             is_whole: false,
+            history_hash: String::new(),
         };
         let mut events = Vec::new();
         while let Ok(next) = reader.next().await {

@@ -20,6 +20,9 @@ const FILE_MODE: u32 = 0o666;
 struct Record {
     settings: String,
     zookie: String,
+    /// The hash of the history up to that state; empty if it is unknown.
+    #[serde(default)]
+    history_hash: String,
     /// The last time at which nothing was missing, in milliseconds since 1970.
     current_at: Option<u64>,
     mark: JournalPosition,
@@ -47,7 +50,7 @@ impl JsonLinesFile {
         let mut journal = Journal::open(path, FILE_MODE, show, usize::MAX).map_err(unusable(path))?;
         let mut reached = None;
         let mut current = None;
-        if let Some(Record { settings, mut zookie, current_at, mark }) = record {
+        if let Some(Record { settings, mut zookie, mut history_hash, current_at, mark }) = record {
             // Reads the zookies of lines after the record, except those of an incomplete snapshot.
             let mut is_partial = false;
             let visit = |line: &str| {
@@ -55,11 +58,12 @@ impl JsonLinesFile {
                 is_partial |= line["snapshot"] == "begin";
                 if let Some(newer) = line["zookie"].as_str().filter(|_| !is_partial || line["snapshot"] == "end") {
                     newer.clone_into(&mut zookie);
+                    history_hash.clear();
                     is_partial = false;
                 }
             };
             journal.recover(mark, visit).map_err(unusable(path))?;
-            reached = Some(OutputPosition { zookie, settings, age: current_at.map(since) });
+            reached = Some(OutputPosition { zookie, history_hash, settings, age: current_at.map(since) });
             current = current_at;
         }
         let path = path.to_owned();
@@ -69,8 +73,9 @@ impl JsonLinesFile {
     /// The position of the file at `path`, without locking it.
     pub(super) fn read_position(path: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
         let record = position_file::read::<Record>(&position(path))?;
-        let reached = |Record { settings, zookie, current_at, .. }| OutputPosition {
+        let reached = |Record { settings, zookie, history_hash, current_at, .. }| OutputPosition {
             zookie,
+            history_hash,
             settings,
             age: current_at.map(since),
         };
@@ -105,7 +110,7 @@ impl Target for JsonLinesFile {
         self.journal.add(event).map_err(unusable(&self.path))
     }
 
-    async fn settle(&mut self, age: Option<Duration>) -> Result<(), ConnectorError> {
+    async fn settle(&mut self, history_hash: &str, age: Option<Duration>) -> Result<(), ConnectorError> {
         if self.is_partial {
             return Ok(());
         }
@@ -115,8 +120,10 @@ impl Target for JsonLinesFile {
         self.current_at = age.map(before).or(self.current_at);
         let settings = self.settings.clone();
         let current_at = self.current_at;
-        self.position_file.put(&Record { settings: settings.clone(), zookie: zookie.clone(), current_at, mark })?;
-        self.reached = Some(OutputPosition { zookie, settings, age });
+        let record = Record { settings, zookie, history_hash: history_hash.to_owned(), current_at, mark };
+        self.position_file.put(&record)?;
+        let Record { settings, zookie, history_hash, .. } = record;
+        self.reached = Some(OutputPosition { zookie, history_hash, settings, age });
         Ok(())
     }
 }

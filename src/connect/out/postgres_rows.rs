@@ -122,13 +122,16 @@ impl Target for PostgresRows {
         Ok(())
     }
 
-    async fn settle(&mut self, age: Option<Duration>) -> Result<(), ConnectorError> {
+    async fn settle(&mut self, history_hash: &str, age: Option<Duration>) -> Result<(), ConnectorError> {
         if self.is_partial {
             return Ok(());
         }
         let last = self.next.take().or_else(|| self.position_table.reached().map(|reached| reached.zookie.clone()));
         let Some(zookie) = last else { return Ok(()) };
-        self.position_table.commit(OutputPosition { zookie, settings: self.changes.settings(), age }).await
+        let history_hash = history_hash.to_owned();
+        self.position_table
+            .commit(OutputPosition { zookie, history_hash, settings: self.changes.settings(), age })
+            .await
     }
 }
 

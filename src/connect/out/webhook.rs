@@ -66,6 +66,9 @@ struct Record {
     settings: String,
     /// Everything up to this state is in the queue, or was delivered.
     zookie: String,
+    /// The hash of the history up to that state; empty if it is unknown.
+    #[serde(default)]
+    history_hash: String,
     /// The last time at which nothing was missing, in milliseconds since 1970.
     current_at: Option<u64>,
     queue: JournalPosition,
@@ -119,6 +122,7 @@ impl<'m> Webhook<'m> {
         queue.cut(record.as_ref().map_or(0, |record| record.queue.length)).map_err(unusable(&queue_path))?;
         let reached = record.as_ref().map(|record| OutputPosition {
             zookie: record.zookie.clone(),
+            history_hash: record.history_hash.clone(),
             settings: record.settings.clone(),
             age: record.current_at.map(since),
         });
@@ -143,8 +147,9 @@ impl<'m> Webhook<'m> {
     /// The position of the webhook with this file, without locking it.
     pub(super) fn read_position(position: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
         let record = position_file::read::<Record>(position)?;
-        let reached = |Record { settings, zookie, current_at, .. }| OutputPosition {
+        let reached = |Record { settings, zookie, history_hash, current_at, .. }| OutputPosition {
             zookie,
+            history_hash,
             settings,
             age: current_at.map(since),
         };
@@ -220,7 +225,7 @@ impl Target for Webhook<'_> {
         self.queue.add(event).map_err(unusable(&self.queue_path))
     }
 
-    async fn settle(&mut self, age: Option<Duration>) -> Result<(), ConnectorError> {
+    async fn settle(&mut self, history_hash: &str, age: Option<Duration>) -> Result<(), ConnectorError> {
         if self.is_partial {
             return Ok(());
         }
@@ -228,9 +233,10 @@ impl Target for Webhook<'_> {
         let Some(zookie) = last else { return Ok(()) };
         let queue = self.queue.sync().map_err(unusable(&self.queue_path))?;
         let settings = self.settings.clone();
+        let history_hash = history_hash.to_owned();
         let record = match self.record.take() {
-            None => Record { settings, zookie, current_at: None, queue, taken: 0, sending: None },
-            Some(before) => Record { settings, zookie, queue, ..before },
+            None => Record { settings, zookie, history_hash, current_at: None, queue, taken: 0, sending: None },
+            Some(before) => Record { settings, zookie, history_hash, queue, ..before },
         };
         // After an error, this object is discarded: the next one starts from the stored record.
         let mut record = self.deliver(record).await?;
@@ -239,10 +245,9 @@ impl Target for Webhook<'_> {
         record.current_at = age.map(before).or(record.current_at);
         self.position_file.put(&record)?;
         self.queue.cut(0).map_err(unusable(&self.queue_path))?;
-        let zookie = record.zookie.clone();
-        let settings = record.settings.clone();
+        let Record { settings, zookie, history_hash, .. } = record.clone();
         self.record = Some(record);
-        self.reached = Some(OutputPosition { zookie, settings, age });
+        self.reached = Some(OutputPosition { zookie, history_hash, settings, age });
         Ok(())
     }
 }

@@ -18,6 +18,8 @@ use crate::error::ConnectorError;
 pub struct OutputPosition {
     /// The zookie of the state.
     pub zookie: String,
+    /// The hash of the cluster's history up to that state; empty if it is unknown.
+    pub history_hash: String,
     /// The settings at that time. An output with other settings starts from the beginning.
     pub settings: String,
     /// The time since the output was last complete; `None` if it never was.
@@ -29,6 +31,8 @@ pub(crate) struct PositionTable {
     connection: Connection,
     schema: String,
     reached: Option<OutputPosition>,
+    /// Whether the table has a column for the hash of the history.
+    has_history_hash: bool,
     is_open: bool,
 }
 
@@ -56,8 +60,9 @@ impl PositionTable {
             return Err(ConnectorError::Later(TAKEN.to_owned()));
         }
         make(&mut connection, &schema).await?;
+        let has_history_hash = add_history_hash(&mut connection, &schema).await?;
         let reached = read(&mut connection, &schema).await?;
-        Ok(Self { connection, schema, reached, is_open: false })
+        Ok(Self { connection, schema, reached, has_history_hash, is_open: false })
     }
 
     /// The position up to which everything was written.
@@ -130,6 +135,11 @@ impl PositionTable {
         let kept = self.connection.run(&sql, &[values]).await?;
         if kept.is_empty() {
             return Err(ConnectorError::Later(POOLED.to_owned()));
+        }
+        let stored = self.reached.as_ref().map_or("", |stored| stored.history_hash.as_str());
+        if self.has_history_hash && stored != reached.history_hash {
+            let sql = format!("UPDATE {} SET history_hash = $1", self.name("position"));
+            self.connection.run(&sql, &[vec![Some(reached.history_hash.clone())]]).await?;
         }
         self.connection.query("COMMIT").await?;
         self.is_open = false;
@@ -207,15 +217,32 @@ async fn make(connection: &mut Connection, schema: &str) -> Result<(), Connector
     }
 }
 
+/// Adds the column that the tables of earlier builds lack. Returns whether it is there: only the table's owner can add it.
+async fn add_history_hash(connection: &mut Connection, schema: &str) -> Result<bool, PostgresError> {
+    let table = format!("{}.position", identifier(schema));
+    let sql = format!(
+        "SELECT FROM pg_attribute WHERE attrelid = to_regclass({}) AND attname = 'history_hash'",
+        literal(&table)
+    );
+    if !connection.query(&sql).await?.is_empty() {
+        return Ok(true);
+    }
+    match connection.query(&format!("ALTER TABLE {table} ADD COLUMN history_hash text")).await {
+        Err(error) if error.is("42501") => Ok(false),
+        added => added.map(|_| true),
+    }
+}
+
 async fn read(connection: &mut Connection, schema: &str) -> Result<Option<OutputPosition>, PostgresError> {
     let sql = format!(
-        "SELECT zookie, settings, round(extract(epoch FROM clock_timestamp() - current_at) * 1000)::bigint FROM {}.position",
+        "SELECT zookie, settings, round(extract(epoch FROM clock_timestamp() - current_at) * 1000)::bigint, \
+         to_jsonb(p) ->> 'history_hash' FROM {}.position p",
         identifier(schema)
     );
     let rows = connection.query(&sql).await?;
     let text = |at| field(&rows, at).map(str::to_owned);
     Ok(text(0).zip(text(1)).map(|(zookie, settings)| {
         let age = field(&rows, 2).and_then(|age| age.parse().ok()).map(Duration::from_millis);
-        OutputPosition { zookie, settings, age }
+        OutputPosition { zookie, history_hash: text(3).unwrap_or_default(), settings, age }
     }))
 }

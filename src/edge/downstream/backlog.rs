@@ -127,6 +127,23 @@ impl Backlog {
         Some((Arc::clone(schemas.or(self.schemas.as_ref())?), BacklogPosition(self.first + read as u64)))
     }
 
+    /// The hash of the history up to `index`, if this edge was told it.
+    pub(super) fn history_hash(&self, index: u64) -> Option<u64> {
+        let newest = self.state.as_ref().filter(|state| state.revision().index() == index);
+        let from = self.entries.partition_point(|(of, _)| *of < index);
+        let mut messages = self.entries.range(from..).take_while(|(of, _)| *of == index);
+        newest.map(|state| state.history_hash).or_else(|| {
+            messages.find_map(|(_, message)| match &**message {
+                BacklogMessage::Changes(changes) => (changes.index == index).then_some(changes.history_hash),
+                BacklogMessage::Progress(progress) => (progress.index == index).then_some(progress.history_hash),
+                BacklogMessage::Schema(_)
+                | BacklogMessage::Modes(_)
+                | BacklogMessage::Floors(_)
+                | BacklogMessage::Suspensions(..) => None,
+            })
+        })
+    }
+
     /// Who is suspended at `index`, from which a reader can continue.
     pub(super) fn suspended_at(&self, index: u64) -> SentSuspensions {
         let read = self.entries.iter().take(self.entries.partition_point(|(of, _)| *of <= index));
@@ -164,7 +181,7 @@ mod tests {
     }
 
     fn said(index: u64) -> (u64, BacklogMessage) {
-        (index, BacklogMessage::Progress(Progress { index, time_ms: 0 }))
+        (index, BacklogMessage::Progress(Progress { index, ..Progress::default() }))
     }
 
     #[test]

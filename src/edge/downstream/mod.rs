@@ -7,6 +7,7 @@
 
 mod backlog;
 mod floors;
+mod history;
 mod registry;
 mod service;
 mod stream;
@@ -93,7 +94,7 @@ impl Downstream {
         self.backlog().clear();
     }
 
-    /// Starts again, since this edge now follows another cluster.
+    /// Starts again, since this edge may now follow another history.
     pub(crate) fn reset(&self) {
         self.backlog().clear();
         self.registry().reset(clock::now());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use quorate_convert::{to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
@@ -26,7 +26,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 use crate::clock;
 use crate::keyring::Keyring;
+use crate::server::check_metadata;
 use crate::shared::Shared;
+use crate::upstream::KEEPS_TO_SCOPE;
 
 /// The most messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -64,6 +66,7 @@ impl DownstreamService {
         if headers.get("quorate-store").is_some_and(|store| !self.shared.follows(store.as_bytes())) {
             return Err(refused(ErrorCode::InvalidArgument, ELSEWHERE));
         }
+        check_metadata(&self.shared, headers, &[HeaderName::from_static(KEEPS_TO_SCOPE)]).map_err(to_status)?;
         let key = (self.key)(headers).and_then(|key| String::from_utf8(key.to_vec()).ok());
         Ok((keyring, key.ok_or_else(|| refused(ErrorCode::Unauthenticated, NO_KEY))?))
     }
@@ -84,7 +87,7 @@ impl EdgeService for DownstreamService {
     async fn follow(&self, request: Request<Streaming<FollowRequest>>) -> Result<Response<Self::FollowStream>, Status> {
         const SCOPE_FIRST: &str = "the first message of an enforcement point must be its scope";
         const STOPPING: &str = "this edge is stopping; continue at another one, from the last confirmed state";
-        const WRONG: &str = "what this edge has sent differs from the cluster; load everything again";
+        const WRONG: &str = "the edge above has discarded what it has sent; load everything again";
         let key_limits = self.key_limits(request.metadata().as_ref(), "Follow")?;
         let mut requests = request.into_inner();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message())

@@ -22,8 +22,10 @@ use tonic::{Status, Streaming};
 
 use super::backlog::{BacklogMessage, BacklogPosition};
 use super::floors::FollowerFloors;
+use super::history::{History, history_of};
 use super::registry::DownstreamEdge;
 use crate::clock;
+use crate::not_ready::NotReadyReason;
 use crate::shared::Shared;
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 
@@ -48,7 +50,9 @@ pub(super) struct FollowedScope {
 pub(super) struct StreamStart {
     lineage: u64,
     /// The state that the follower has, if it continues from there.
-    held: Option<(u64, Arc<Schemas>, SentSuspensions, BacklogPosition)>,
+    held: Option<(HeldState, Arc<Schemas>, SentSuspensions, BacklogPosition)>,
+    /// Whether the follower has a state that is not part of the cluster's history.
+    is_lost: bool,
     knows_suspensions: bool,
     state: Arc<State>,
     position: BacklogPosition,
@@ -85,14 +89,14 @@ fn needed(schemas: &Schemas, questions: &[Question], strict: bool) -> Result<Rel
     }
 }
 
-/// The schema message for an edge with these relations.
-fn from_schemas(schemas: &Schemas, index: u64, relations: &Relations, reloads: bool) -> Message {
+/// The schema message at an index with the hash of its history, for an edge with these relations.
+fn from_schemas(schemas: &Schemas, (index, history_hash): (u64, u64), relations: &Relations, reloads: bool) -> Message {
     let relation = |(definition, relation): &(TypeName, RelationName)| FollowedRelation {
         resource_type: definition.to_string(),
         relation: relation.to_string(),
     };
     let relations = relations.iter().map(relation).collect();
-    Message::Schema(FollowedSchema { index, relations, reloads, ..schemas.sent.clone() })
+    Message::Schema(FollowedSchema { index, history_hash, relations, reloads, ..schemas.sent.clone() })
 }
 
 impl StreamStart {
@@ -103,25 +107,34 @@ impl StreamStart {
         held: Option<HeldState>,
     ) -> Result<Self, Status> {
         const BEHIND: &str = "this edge is behind the enforcement point; follow another one, or try again soon";
+        // A follower that was away must learn it, too.
+        let refusal = shared.obstacle().filter(|it| it.kind == NotReadyReason::Refused && shared.is_discarded());
+        if let Some(refusal) = refusal {
+            return Err(refused(ErrorCode::PermissionDenied, format!("the edge above has no data, since {refusal}")));
+        }
         let lineage = shared.state.load().as_ref().ok_or_else(loading)?.zookie.lineage;
         let held = held.filter(|held| held.lineage == lineage && held.index > 0);
-        if let Some(HeldState { index, .. }) = held {
+        let mut history = History::Unknown;
+        if let Some(held) = held {
             let mut changed = shared.changed.subscribe();
-            let reached = changed.wait_for(|newest| *newest >= index);
-            if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await, Ok(Ok(_))) {
+            let reached = changed.wait_for(|newest| *newest >= held.index);
+            let is_reached = matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await, Ok(Ok(_)));
+            history = history_of(shared, held).await;
+            if !is_reached && history != History::Lost {
                 return Err(refused(ErrorCode::Unavailable, BEHIND));
             }
         }
         let backlog = shared.downstream.backlog();
         let (state, position) = backlog.newest().filter(|(it, _)| it.zookie.lineage == lineage).ok_or_else(loading)?;
-        let held = held.and_then(|HeldState { index, .. }| {
-            backlog.since(index).map(|(schemas, at)| (index, schemas, backlog.suspended_at(index), at))
+        let held = held.filter(|_| history == History::Shared).and_then(|held| {
+            backlog.since(held.index).map(|(schemas, at)| (held, schemas, backlog.suspended_at(held.index), at))
         });
         drop(backlog);
         if held.is_none() {
             needed(&state.schemas, &follow.questions, true)?;
         }
-        Ok(Self { lineage, held, knows_suspensions: follow.knows_suspensions, state, position })
+        let is_lost = history == History::Lost;
+        Ok(Self { lineage, held, is_lost, knows_suspensions: follow.knows_suspensions, state, position })
     }
 }
 
@@ -146,7 +159,8 @@ impl StateSender {
         answers: Answers,
         begin: StreamStart,
     ) -> Result<(), Status> {
-        let StreamStart { lineage, held, knows_suspensions, state, position } = begin;
+        const LOST: &str = "its state is not known to be part of the cluster's history";
+        let StreamStart { lineage, held, is_lost, knows_suspensions, state, position } = begin;
         let mut changed = shared.downstream.changed.subscribe();
         let relations = Relations::new();
         let floors = FollowerFloors::default();
@@ -154,15 +168,19 @@ impl StateSender {
         let store = state.zookie.store.get();
         let continues = held.is_some();
         sender.send(Message::Following(Following { lineage, store, continues })).await?;
+        if is_lost {
+            sender.send(Message::Fenced(Fenced { reason: LOST.to_owned(), discard: true })).await?;
+        }
         match held {
             None => sender.load(&state).await?,
-            Some((index, schemas, suspensions, position)) => {
+            Some((HeldState { index, history_hash, .. }, schemas, suspensions, position)) => {
+                let history_hash = history_hash.unwrap_or_default();
                 sender.relations = needed(&schemas, &sender.questions, false)?;
                 sender.position = position;
-                sender.send(from_schemas(&schemas, index, &sender.relations, false)).await?;
+                sender.send(from_schemas(&schemas, (index, history_hash), &sender.relations, false)).await?;
                 sender.floors.learn(&schemas);
                 sender.settings(&state, index, &suspensions).await?;
-                sender.send(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await?;
+                sender.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await?;
             }
         }
         loop {
@@ -206,7 +224,7 @@ impl StateSender {
                 if updates.is_empty() {
                     Ok(())
                 } else {
-                    self.send(Message::Changes(FollowedChanges { index: changes.index, updates })).await
+                    self.send(Message::Changes(FollowedChanges { updates, ..*changes })).await
                 }
             }
             BacklogMessage::Schema(schemas) => {
@@ -219,7 +237,13 @@ impl StateSender {
                 if self.floors.is_substituted {
                     self.send(Message::Floors(self.floors.current())).await?;
                 }
-                self.send(from_schemas(schemas, schemas.sent.index, &self.relations, false)).await
+                self.send(from_schemas(
+                    schemas,
+                    (schemas.sent.index, schemas.sent.history_hash),
+                    &self.relations,
+                    false,
+                ))
+                .await
             }
             BacklogMessage::Modes(modes) => self.send(Message::Modes(modes.clone())).await,
             BacklogMessage::Floors(floors) => {
@@ -233,7 +257,12 @@ impl StateSender {
                 self.floors.is_substituted = !to_suspended(after).is_none();
                 if !self.floors.is_substituted {
                     // First, so that the edge does not answer from a state in which somebody was suspended.
-                    self.send(Message::Progress(Progress { index: change.index, time_ms: 0 })).await?;
+                    self.send(Message::Progress(Progress {
+                        index: change.index,
+                        time_ms: 0,
+                        history_hash: change.history_hash,
+                    }))
+                    .await?;
                 }
                 self.send(Message::Floors(self.floors.current())).await
             }
@@ -251,8 +280,9 @@ impl StateSender {
 
     async fn load(&mut self, state: &Arc<State>) -> Result<(), Status> {
         let index = state.revision().index();
+        let history_hash = state.history_hash;
         self.relations = needed(&state.schemas, &self.questions, false)?;
-        self.send(from_schemas(&state.schemas, index, &self.relations, true)).await?;
+        self.send(from_schemas(&state.schemas, (index, history_hash), &self.relations, true)).await?;
         let state_of_pages = Arc::clone(state);
         let relations = self.relations.clone();
         let answers = self.answers.clone();
@@ -280,7 +310,7 @@ impl StateSender {
             return Err(Status::cancelled("nobody listens any more"));
         }
         self.settings(state, index, &state.sent_suspensions).await?;
-        self.send(Message::Loaded(Loaded { index, time_ms: state.time.0 })).await
+        self.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await
     }
 
     /// Sends the `suspensions` and the modes at `index`, and the floors of the newest `state`.

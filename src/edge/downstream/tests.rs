@@ -167,7 +167,7 @@ fn suspensions(index: u64, kind: Kind, suspended: &[&str], resumed: &[&str]) -> 
     let suspended =
         suspended.iter().map(|id| SuspendedSubject { subject: Some(user(id)), index, time_ms: 1 }).collect();
     let resumed = resumed.iter().map(user).collect();
-    Message::Suspensions(PointSuspensions { index, kind: kind.into(), suspended, resumed })
+    Message::Suspensions(PointSuspensions { index, kind: kind.into(), suspended, resumed, history_hash: 0 })
 }
 
 #[tokio::test]

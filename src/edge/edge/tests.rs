@@ -7,7 +7,7 @@ use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::follow_request::Message as Asked;
 use quorate_wire::quorate::v1::follow_response::Message;
-use quorate_wire::quorate::v1::{ConfirmIndex, Fenced, LeaseGranted, PointFloors};
+use quorate_wire::quorate::v1::{ConfirmIndex, Fenced, LeaseGranted, PointFloors, Progress};
 use tokio::sync::Notify;
 use tonic::{Response, Status};
 
@@ -15,7 +15,7 @@ use super::*;
 use crate::clock;
 use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
-use crate::testing::{Node, changes, progress, question, until};
+use crate::testing::{Node, RELATIONS, SCHEMA, changes, following, progress, question, schema, until};
 
 fn settings(node: &Node) -> Settings {
     let questions = vec!["document#view".parse().expect("valid")];
@@ -322,6 +322,73 @@ async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
     edge.shared.discard();
     edge.stop().await;
     assert!(!home.path().join("scope").exists(), "nobody goes on from what is wrong");
+}
+
+#[tokio::test]
+async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected_it() {
+    const QUESTION: &str = "document:a#view@user:tom";
+    let lacking = Error::new(ErrorCode::SchemaType, "there is no document").with("definition_name", "document");
+    for (refusal, goes_on) in [
+        (Error::new(ErrorCode::Unavailable, "no leader"), true),
+        (Error::new(ErrorCode::RateLimited, "later"), true),
+        (Error::new(ErrorCode::UnknownStore, "deleted"), false),
+        (Error::new(ErrorCode::Unauthenticated, "removed"), false),
+        (Error::new(ErrorCode::PermissionDenied, "unknown key"), false),
+        (Error::new(ErrorCode::ScopeMissing, "narrowed"), false),
+        (lacking, false),
+    ] {
+        let node = Node::start().await;
+        let home = tempfile::tempdir().expect("a folder");
+        let max_staleness = Some(Duration::from_secs(3_600));
+        let settings = || Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
+        let edge = Edge::connect(settings()).expect("it begins");
+        let mut stream = node.stream().await;
+        stream.begin(5, &["document:a#viewer@user:tom"]).await;
+        stream.grant_fresh(5).await;
+        edge.ready().await;
+        edge.stop().await;
+
+        let edge = Edge::connect(settings()).expect("the folder is free");
+        edge.ready().await;
+        node.stream().await.refuse(refusal.clone()).await;
+        let mut stream = node.stream().await;
+        assert_eq!((allows(&edge, QUESTION).is_ok(), edge.is_ready()), (goes_on, goes_on), "{refusal:?}");
+        if !goes_on {
+            until(|| !home.path().join("scope").exists()).await;
+            stream.begin(3, &[]).await;
+            stream.grant_fresh(3).await;
+            edge.ready().await;
+            assert!(!allows(&edge, QUESTION).expect("it has loaded anew"), "{refusal:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_edge_proves_its_history_and_starts_over_if_the_cluster_went_back() {
+    let told = Message::Fenced(Fenced { reason: "a test".to_owned(), discard: true });
+    // A node of an earlier build only loads an older state.
+    for second in [told, schema(3, SCHEMA, &RELATIONS, true)] {
+        let node = Node::start().await;
+        let edge = Edge::connect(settings(&node)).expect("it begins");
+        let mut stream = node.stream().await;
+        stream.begin(5, &["document:a#viewer@user:tom"]).await;
+        stream.grant().await;
+        stream.say([Message::Progress(Progress { index: 9, time_ms: 2000, history_hash: 99 })]).await;
+        until(|| edge.is_ready() && edge.shared.confirmed() == 9).await;
+        drop(stream);
+
+        let mut stream = node.stream().await;
+        let held = stream.hear(|asked| if let Asked::Scope(scope) = asked { scope.held } else { None }).await;
+        assert_eq!((held.index, held.history_hash), (9, Some(99)));
+        stream.say([following(false), second]).await;
+        let mut stream = node.stream().await;
+        assert!(matches!(allows(&edge, "document:a#view@user:tom"), Err(NoAnswer::Unavailable)));
+        stream.begin(3, &[]).await;
+        stream.grant().await;
+        edge.ready().await;
+        assert_eq!(edge.shared.confirmed(), 3, "it confirms no index of the lost history");
+        assert!(!allows(&edge, "document:a#view@user:tom").expect("an answer"));
+    }
 }
 
 #[tokio::test]

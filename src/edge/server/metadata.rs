@@ -17,7 +17,7 @@ const MODEL: &str = "openfga-authorization-model-id";
 
 /// Checks that an edge supports the metadata of a question: its key, its actor, its store if that is the edge's own, and those that
 /// `protocol` adds.
-pub(super) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName]) -> Result<(), Error> {
+pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName]) -> Result<(), Error> {
     let is_supported = |name: &HeaderName, value: &HeaderValue| {
         !name.as_str().starts_with(OWN)
             || *name == KEY

@@ -14,5 +14,6 @@ mod recorder;
 mod routes;
 mod rule_warnings;
 
+pub(crate) use metadata::check as check_metadata;
 pub use quorate_io::{Certificate, HttpListener as EdgeListener, TlsError, TlsFiles};
 pub use routes::{EdgeServices, serve};

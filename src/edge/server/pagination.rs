@@ -143,7 +143,7 @@ mod tests {
         // Without the first result, the second page would begin too late.
         let token = documents(&edge, None).await.expect("an answer").next;
         assert_eq!(documents(&edge, token.clone()).await.expect("nothing changed").ids.len(), 1);
-        stream.say([Message::Progress(Progress { index: 21, time_ms: soon })]).await;
+        stream.say([Message::Progress(Progress { index: 21, time_ms: soon, history_hash: 0 })]).await;
         reach(&edge, 21).await;
         assert_eq!(documents(&edge, token).await.expect_err("it expired").cause, Cause::Unavailable);
 

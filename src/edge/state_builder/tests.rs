@@ -164,7 +164,8 @@ fn what_expires_ends_by_the_clusters_time_too() {
     let in_an_hour = crate::clock::wall_time().0 + 3_600_000;
     let mut builder = fed(&[&format!("document:a#viewer@user:tom until {in_an_hour}")]);
     assert!(is_allowed(&builder.state().expect("whole"), "document:a#view@user:tom"));
-    take(&mut builder, [Message::Progress(Progress { index: 6, time_ms: in_an_hour })]).expect("in order");
+    take(&mut builder, [Message::Progress(Progress { index: 6, time_ms: in_an_hour, history_hash: 0 })])
+        .expect("in order");
     assert!(!is_allowed(&builder.state().expect("news"), "document:a#view@user:tom"));
     let mut builder = fed(&["document:a#viewer@user:tom until 1001"]);
     assert!(!is_allowed(&builder.state().expect("whole"), "document:a#view@user:tom"), "this clock is ahead");

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use quorate_core::model::{Language, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
+use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError, history_hashes};
 
 use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
@@ -277,6 +277,9 @@ impl<S: StateStore> Applier<S> {
         self.state.chain = *hash.finalize().as_bytes();
         self.state.last = Some(entry.log_id);
         self.hashes.record(self.state.last, self.state.chain);
+        if self.settings.level >= FeatureLevel::HISTORY_HASHES {
+            history_hashes::put(batch, at, &self.state.chain)?;
+        }
         Ok(applied)
     }
 

@@ -55,6 +55,8 @@ pub struct EnforcementPoints {
     read_indexes: Mutex<ReadIndexHistory>,
     /// The origin of the times that are passed to the rules in `quorate_core::enforcement`.
     begun: Instant,
+    /// Whether the node had a state when it started.
+    has_restarted: bool,
     here: LocalPoints,
     leader_leases: Mutex<LeaderLeases>,
     /// Notified whenever this node, as the leader, learns of a confirmation.
@@ -80,6 +82,7 @@ impl EnforcementPoints {
     pub(super) fn start(foundation: PointDependencies) -> Arc<Self> {
         let PointDependencies { raft, peers, leader, proposer, applied, table, retired } = foundation;
         let (renewals, waiting) = mpsc::channel(renewals::MAX_WAITING);
+        let has_restarted = applied.borrow().revision > Revision::ZERO;
         let points = Arc::new(Self {
             raft,
             peers,
@@ -91,6 +94,7 @@ impl EnforcementPoints {
             known_nodes: Mutex::default(),
             read_indexes: Mutex::default(),
             begun: monotonic(),
+            has_restarted,
             here: LocalPoints::default(),
             leader_leases: Mutex::default(),
             confirmed: watch::Sender::new(0),

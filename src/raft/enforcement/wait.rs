@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use quorate_core::enforcement::DRIFT_PERCENT;
 use quorate_core::model::{Error, ErrorCode, PointName, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use serde::de::DeserializeOwned;
@@ -65,6 +66,17 @@ impl EnforcementPoints {
         let table = self.table();
         let missing = missing.into_iter().filter_map(|instance| Some(table.get(instance)?.name.clone())).collect();
         Enforcement { enforced: false, missing, unawaited: self.unawaited(store), ..Enforcement::default() }
+    }
+
+    /// Waits until no lease of length `lease` from before this node's start can last; false if the deadline comes first.
+    /// If the volumes of all nodes were set back meanwhile, the log lacks the points that registered last.
+    pub async fn outlast_earlier_leases(&self, lease: Duration, deadline: Instant) -> bool {
+        let end = self.begun + lease + lease * DRIFT_PERCENT / 100;
+        if !self.has_restarted || monotonic() >= end {
+            return true;
+        }
+        tokio::time::sleep_until(end.min(deadline).into()).await;
+        end <= deadline
     }
 
     fn unawaited(&self, store: StoreId) -> Vec<PointName> {

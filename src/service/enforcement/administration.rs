@@ -20,7 +20,7 @@ use quorate_runtime::telemetry::{EnforcementLabels, METRICS, seconds};
 
 use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
-use super::session::require_points;
+use super::session::{LEASE, require_points};
 use crate::Call;
 use crate::backend::{proposal_result, unknown_outcome};
 use crate::consistency::lost;
@@ -116,6 +116,7 @@ impl EnforcementService {
                 None => call.deadline + EnforcementPoints::max_node_wait(views.ceiling()).min(MAX_EXTRA_WAIT),
             };
             let mut enforcement = points.enforced_with_nodes(store, at, views.ceiling(), deadline).await;
+            enforcement.enforced = enforcement.enforced && points.outlast_earlier_leases(LEASE, deadline).await;
             // A silent node may answer under its read lease for longer than its ceiling.
             if enforcement.enforced
                 && let Err(error) = await_stable(&**views, at, deadline).await

@@ -26,7 +26,7 @@ use quorate_core::model::{
 use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
-use quorate_storage::store::ChangeRecord;
+use quorate_storage::store::{ChangeRecord, history_hashes};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -46,9 +46,21 @@ const MESSAGES_AHEAD: usize = 16;
 pub(super) const TRANSACTIONS_AT_ONCE: usize = 128;
 /// Interval of progress messages to a point while no write waits for it.
 const PROGRESS: Duration = Duration::from_secs(1);
+/// Why a point must discard its state.
+const LOST: &str = "its state is not known to be part of the cluster's history";
 
 /// The messages to a point. Ends with an error, or when either side disconnects.
 pub type PointStream = mpsc::Receiver<Result<PointEvent, Error>>;
+
+/// What becomes of the state that a point has.
+enum HeldState {
+    /// The stream continues from it.
+    Continued(ReadContext),
+    /// There is none to continue from.
+    Replaced,
+    /// It is not part of this cluster's history, although it has its lineage.
+    Lost,
+}
 
 impl EnforcementService {
     /// Begins to send an enforcement point what it needs, and to process its messages.
@@ -62,10 +74,13 @@ impl EnforcementService {
             follow.bounds.check(&follow.questions)?;
             let held = self.held(call, &follow).await?;
             let questions = follow.questions.clone();
-            let continues = held.is_some();
+            let continues = matches!(held, HeldState::Continued(_));
+            let is_lost = matches!(held, HeldState::Lost);
             let read_context = match held {
-                Some(read_context) => read_context,
-                None => self.backend.read_context(call, Requirement::FullyConsistent).await?,
+                HeldState::Continued(read_context) => read_context,
+                HeldState::Replaced | HeldState::Lost => {
+                    self.backend.read_context(call, Requirement::FullyConsistent).await?
+                }
             };
             let begun = read_context.clone();
             // The questions of a point that continues were valid when it began.
@@ -104,6 +119,9 @@ impl EnforcementService {
                 let ended = {
                     let feed = async {
                         sender.reserve().await?.send(following);
+                        if is_lost {
+                            sender.reserve().await?.send(PointEvent::Fenced { reason: LOST.to_owned(), discard: true });
+                        }
                         follower.run(&sender, read_context, schema, continues).await
                     };
                     // Each part has a waker of its own: a message of the point does not poll what waits for changes,
@@ -125,25 +143,30 @@ impl EnforcementService {
         })
     }
 
-    /// The state that the point has, if it can continue from there.
-    async fn held(&self, call: Call, follow: &Follow) -> Result<Option<ReadContext>, Error> {
-        let Some(held) = follow.held.filter(|held| held.index > Revision::ZERO) else { return Ok(None) };
-        if held.lineage != self.backend.lineage()? || held.index < self.backend.views()?.suspensions().complete_from {
-            return Ok(None);
-        }
-        let exact = self.backend.read_context(call, Requirement::AtExactSnapshot(held.index)).await;
-        let read_context = match exact {
+    /// Finds out whether the point can continue from the state that it has.
+    async fn held(&self, call: Call, follow: &Follow) -> Result<HeldState, Error> {
+        let lineage = self.backend.lineage()?;
+        let held = follow.held.filter(|held| held.index > Revision::ZERO && held.lineage == lineage);
+        let Some(held) = held else { return Ok(HeldState::Replaced) };
+        let read_context = match self.backend.read_context(call, Requirement::AtExactSnapshot(held.index)).await {
             Ok(read_context) => read_context,
-            Err(error) if [ErrorCode::RevisionExpired, ErrorCode::ZookieFromFuture].contains(&error.code) => {
-                return Ok(None);
-            }
+            Err(error) if error.code == ErrorCode::RevisionExpired => return Ok(HeldState::Replaced),
+            Err(error) if error.code == ErrorCode::ZookieFromFuture => return Ok(HeldState::Lost),
             Err(error) => return Err(error),
         };
+        let views = self.backend.views()?;
+        let own = history_hashes::get(views.key_values(), held.index)?;
+        if held.history_hash.is_some_and(|hash| hash != own) {
+            return Ok(HeldState::Lost);
+        }
+        if held.index < views.suspensions().complete_from {
+            return Ok(HeldState::Replaced);
+        }
         let source = self.backend.changes()?;
         let store = call.store;
         match self.backend.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
-            Ok(_) => Ok(Some(read_context)),
-            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
+            Ok(_) => Ok(HeldState::Continued(read_context)),
+            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(HeldState::Replaced),
             Err(error) => Err(error),
         }
     }
@@ -385,6 +408,8 @@ impl PointFeed {
     /// of a state at `index` or later, which is then reached. Returns whether it did.
     async fn follow_schema(&mut self, events: &Events, index: Revision) -> Result<bool, StreamError> {
         if !self.views.directory().has_store(self.call.store).map_err(|error| Some(error.into()))? {
+            // Edges of earlier builds take the error alone for an outage, and may go on without a lease.
+            events.reserve().await?.send(PointEvent::Fenced { reason: deleted().message, discard: true });
             return Err(Some(deleted()));
         }
         let (_, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;

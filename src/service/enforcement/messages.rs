@@ -34,6 +34,8 @@ pub struct PointPosition {
     pub lineage: u64,
     /// Its index.
     pub index: Revision,
+    /// The hash of the history that led to it, if the point keeps one.
+    pub history_hash: Option<u64>,
 }
 
 /// One message to a point.
@@ -105,6 +107,8 @@ pub enum PointEvent {
     Fenced {
         /// The reason.
         reason: String,
+        /// Whether the point must not answer from the state that it has, even without a lease.
+        discard: bool,
     },
 }
 

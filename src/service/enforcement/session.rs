@@ -23,7 +23,7 @@ use crate::backend::{Backend, proposal_result};
 use crate::stream_sender::{StreamError, StreamSender};
 
 /// Duration of a lease. A silent point delays a write for that long.
-const LEASE: Duration = Duration::from_secs(3);
+pub(super) const LEASE: Duration = Duration::from_secs(3);
 /// Limit of pending renewals for one point. It sends one each second.
 const RENEWALS: usize = 8;
 /// How long a renewal waits for this node to confirm the age of its state.
@@ -161,7 +161,7 @@ impl PointSession {
             RenewalResult::GivenUp => {
                 self.is_refused = true;
                 self.connected.send_replace(None);
-                Some(PointEvent::Fenced { reason: GIVEN_UP.to_owned() })
+                Some(PointEvent::Fenced { reason: GIVEN_UP.to_owned(), discard: false })
             }
             RenewalResult::NotNow => None,
         }

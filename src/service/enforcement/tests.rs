@@ -152,7 +152,8 @@ async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
     let missed = write(&services, UpdateKind::Delete, VIEWER).await;
     for (lineage, expected) in [(LINEAGE, true), (LINEAGE + 1, false)] {
-        let mut events = begin(&services, follow("document", Some(PointPosition { lineage, index }))).await;
+        let mut events =
+            begin(&services, follow("document", Some(PointPosition { lineage, index, history_hash: None }))).await;
         let PointEvent::Following { continues, .. } = next(&mut events).await else { panic!("not the first") };
         assert_eq!((continues, schema(&mut events).await.reloads), (expected, !expected));
         let (told, at) = loaded(&mut events).await;
@@ -161,6 +162,30 @@ async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
             let PointEvent::Changes { index, .. } = news(&mut events).await else { panic!("it missed a change") };
             assert_eq!(index, missed);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_point_discards_a_state_of_another_history() {
+    let (node, services) = TestNode::start();
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let below_the_level = write(&services, UpdateKind::Touch, MEMBER).await;
+    node.raise(FeatureLevel::HISTORY_HASHES);
+    let index = write(&services, UpdateKind::Touch, VIEWER).await;
+    let hash = services.watches.history_hash(index).expect("readable");
+    for (index, history_hash, is_lost) in [
+        (index, Some(hash), false),
+        (index, None, false),
+        (index, Some(hash ^ 1), true),
+        (index, Some(0), true),
+        (below_the_level, Some(0), false),
+        (below_the_level, Some(hash), true),
+    ] {
+        let held = PointPosition { lineage: LINEAGE, index, history_hash };
+        let mut events = begin(&services, follow("document", Some(held))).await;
+        let PointEvent::Following { continues, .. } = next(&mut events).await else { panic!("not the first") };
+        let discards = matches!(next(&mut events).await, PointEvent::Fenced { discard: true, .. });
+        assert_eq!((continues, discards), (!is_lost, is_lost), "{held:?}");
     }
 }
 

@@ -12,6 +12,7 @@ pub mod crash_copy;
 mod engine_health;
 #[cfg(test)]
 mod fuzz;
+pub mod history_hashes;
 mod rocks;
 pub mod traces;
 pub mod trail;

@@ -234,7 +234,10 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             if is_due || is_done {
                 let since = Instant::now();
                 let age = self.lag.age();
-                self.position_table.commit(OutputPosition { zookie, settings: SETTINGS.to_owned(), age }).await?;
+                // No process continues from this position: each begins by comparing all rows.
+                let reached =
+                    OutputPosition { zookie, history_hash: String::new(), settings: SETTINGS.to_owned(), age };
+                self.position_table.commit(reached).await?;
                 self.lag.settled(since, at, self.run.metrics);
             }
             if is_done {

@@ -219,7 +219,7 @@ fn follow(seed: u64) {
         Message::Following(Following { lineage: 7, store: 1, continues: false }),
         Message::Schema(schema),
         Message::Relationships(FollowedRelationships::default()),
-        Message::Loaded(Loaded { index: 1, time_ms: 0 }),
+        Message::Loaded(Loaded { index: 1, time_ms: 0, history_hash: 0 }),
     ] {
         held.take(message).expect("in order");
     }
@@ -241,7 +241,7 @@ fn follow(seed: u64) {
             let relationship = Some(from_tuple(&tuple));
             updates.push(RelationshipUpdate { operation: operation.into(), relationship });
         }
-        held.take(Message::Changes(FollowedChanges { index, updates })).expect("in order");
+        held.take(Message::Changes(FollowedChanges { index, updates, history_hash: 0 })).expect("in order");
         let state = Arc::new(held.state().expect("it changed"));
         let is_whole = index % 20 == 0;
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, BTreeSet::new()) };

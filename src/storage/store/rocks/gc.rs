@@ -36,7 +36,7 @@ use quorate_runtime::log_debug;
 use rocksdb::{CompactOptions, FlushOptions, WriteBatch};
 
 use super::super::traces::{self, TraceKind};
-use super::super::{ScanOrder, StorageTier, StoreError, codec, trail};
+use super::super::{ScanOrder, StorageTier, StoreError, codec, history_hashes, trail};
 use super::compaction::merge_small_files;
 use super::data_folder::GenerationId;
 use super::database::engine;
@@ -150,7 +150,7 @@ fn limit(generation: &DatabaseInstance) -> Revision {
     generation.pins().oldest().map_or(oldest, |pinned| pinned.min(oldest))
 }
 
-/// Removes the traces that entries up to `limit` left, and their records for the trail.
+/// Removes the traces that entries up to `limit` left, their records for the trail, and the hashes of earlier states.
 fn collect_traces(generation: &DatabaseInstance, limit: Revision) -> Result<(), StoreError> {
     let mut batch = WriteBatch::default();
     for kind in TraceKind::ALL {
@@ -169,6 +169,8 @@ fn collect_traces(generation: &DatabaseInstance, limit: Revision) -> Result<(), 
         &trail::after(Revision::ZERO),
         &trail::after(limit),
     )?;
+    let [first, kept] = [Revision::ZERO, limit].map(history_hashes::key);
+    key_values::remove_range(generation, &mut batch, history_hashes::TABLE, &first, &kept)?;
     if batch.is_empty() { Ok(()) } else { generation.db().write(batch).map_err(engine) }
 }
 
