@@ -74,8 +74,13 @@ async fn behind_proxy() -> (Cluster, Proxy) {
 async fn a_holder_that_lacks_a_zookie_does_not_answer_under_its_lease() {
     let (cluster, proxy) = behind_proxy().await;
     let (leader, holder, gateway) = (cluster.client(0), cluster.client(1), cluster.nodes[1].gateway_address());
-    let edge = Edge::follow(&cluster.nodes[1].client_address, KEY, &["--client-key", KEY]).await;
-    let relayed = Edge::follow(&edge.address, KEY, &["--client-key", KEY, "--name", "below"]).await;
+    let keys = tempfile::NamedTempFile::new().unwrap();
+    let hash = blake3::hash(KEY.as_bytes()).to_hex();
+    std::fs::write(&keys, format!("[[key]]\nname = \"all\"\nhash = \"{hash}\"\nscopes = [\"edge\", \"read\"]\n"))
+        .unwrap();
+    let edge =
+        Edge::follow(&cluster.nodes[1].client_address, KEY, &["--key-file", keys.path().to_str().unwrap()]).await;
+    let relayed = Edge::follow(&edge.address, KEY, &["--client-key", KEY]).await;
     let (at_edge, through_relay) = (Client::new(&edge.address), Client::new(&relayed.address));
     let created = post(&gateway, "/stores", &[], json!({ "name": "other" })).await;
     let store = format!("/stores/{}", created["id"].as_str().expect("an id"));
