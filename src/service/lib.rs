@@ -67,7 +67,8 @@ pub use enforcement::{
 pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};
 pub use history::{
-    DeletionLog, HistoryService, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult,
+    Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
+    UndoResult,
 };
 pub use load_shedding::AdmissionControl;
 pub use lookup::{

@@ -188,6 +188,73 @@ definition payment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_review_names_whoever_lifted_a_flag_or_weakened_a_ban() {
+    const SCHEMA: &str = r#"use attributes
+use expiration
+caveat never(is_so bool) { is_so }
+caveat among(one string, all list<string>) { one in all }
+definition user {
+    attribute blocked: bool
+    attribute barred_from: set<string>
+    attribute nickname: string
+}
+definition payment {
+    relation approver: user | user with expiration
+    relation banned: user | user with expiration | user with never
+    attribute frozen: bool
+    permission approve = approver - banned - subject.blocked - among("payments", subject.barred_from) - frozen
+}"#;
+    let folder = tempfile::tempdir().unwrap();
+    let settings = Settings { flags: vec!["--history-expired-grace-ms=1000".into()], ..Settings::default() };
+    let cluster = &Cluster::form_with(1, settings).await;
+    std::fs::write(folder.path().join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.path().display())).await;
+    let after = |seconds| format!("[expiration:{:.0}]", jiff::Timestamp::now() + Duration::from_secs(seconds));
+    let (soon, tomorrow) = (after(3), after(86_400));
+    // Each write has the reason `-`, but for those that a review must name.
+    for line in [
+        "touch payment:5#banned@user:ann payment:5#banned@user:bob payment:5#banned@user:cat --reason -".to_owned(),
+        format!("touch payment:5#banned@user:ann{soon} --reason ann"),
+        r#"touch payment:5#banned@user:bob[never:{"is_so":false}] --reason bob"#.to_owned(),
+        format!("touch payment:5#banned@user:cat{tomorrow} payment:5#approver@user:hal{soon} --reason -"),
+        "delete payment:5#banned@user:cat --reason cat".to_owned(),
+        "touch user:dan#blocked@bool:true user:eve#blocked@bool:true user:hal#blocked@bool:false --reason -".to_owned(),
+        "delete user:dan#blocked@bool:true --reason dan".to_owned(),
+        "touch user:eve#blocked@bool:false --reason eve".to_owned(),
+        "touch user:fay#barred_from@string:payments user:hal#barred_from@string:wiki user:hal#nickname@string:h --reason -"
+            .to_owned(),
+        "delete user:fay#barred_from@string:payments --reason fay".to_owned(),
+        "delete user:hal#barred_from@string:wiki user:hal#nickname@string:h user:hal#blocked@bool:false --reason -".to_owned(),
+        "touch payment:6#frozen@bool:true payment:6#approver@user:gus --reason -".to_owned(),
+        "touch payment:6#frozen@bool:false --reason gus".to_owned(),
+    ] {
+        done(cluster, KEY, &format!("relationship {line}")).await;
+    }
+    let people = ["ann", "bob", "cat", "dan", "eve", "fay", "hal"];
+    // A set without values is unknown, and excludes.
+    let grants =
+        people.map(|who| format!("payment:5#approver@user:{who} user:{who}#barred_from@string:roof")).join(" ");
+    done(cluster, KEY, &format!("relationship touch {grants} user:gus#barred_from@string:roof")).await;
+    let review = eventually("the ban is over", SETTLE_LIMIT, async || {
+        let review = done(cluster, KEY, "permission review payment:5 --json").await;
+        if documents(&review).len() == people.len() { Ok(review) } else { Err(review) }
+    })
+    .await;
+    assert_eq!(review.err, "");
+    let frozen = done(cluster, KEY, "permission review --subject user:gus --json").await;
+    for grant in documents(&review).iter().chain(&documents(&frozen)) {
+        let who = grant["subject"].as_str().unwrap().trim_start_matches("user:");
+        let found = grant["deleted_exclusions"].as_array().unwrap().iter();
+        let found: Vec<Value> = found.map(|it| json!([it["write"]["reason"], it["replaced"]])).collect();
+        let expected = (who != "hal").then(|| json!([who, matches!(who, "ann" | "bob")]));
+        assert_eq!(found, expected.as_slice(), "{grant}");
+    }
+    assert_eq!(documents(&frozen).len(), 1);
+    let table = done(cluster, KEY, "permission review --subject user:ann").await;
+    assert!(table.out.contains("replaced payment:5#banned@user:ann"), "{table:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_outlive_history_and_older_writes_have_none() {
     let folder = tempfile::tempdir().unwrap();
     let settings = Settings { history: Some((1_000, 1)), ..Settings::default() };

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{from_timestamp, from_tuple, with_metadata_consistency};
+use quorate_convert::{from_timestamp, from_tuple, to_check_item, with_metadata_consistency};
 use quorate_core::model::{Author, Error, ErrorCode, Revision, Tuple, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult};
+use quorate_service::{
+    Deletion, ListDeleted, LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult,
+};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::history_service_server::HistoryService;
 use tonic::{Request, Response, Status};
@@ -14,7 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, to_consistency, to_filter};
 use crate::headers::{awaits, parse_operation, respond};
-use crate::key_binding::binding;
+use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
 /// Serves the history of relationships.
@@ -62,14 +64,24 @@ impl HistoryService for History {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
         let call = call(&self.services, &request).await?;
         let binding = binding(&request)?;
-        let wire::ListDeletedRelationshipsRequest { consistency, filter } = request.into_inner();
+        let wire::ListDeletedRelationshipsRequest { consistency, filter, all_versions, denying } = request.into_inner();
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let filter = to_filter(call.language, filter).map_err(to_status)?;
         note_what(|| summary::read(&filter));
         binding.require_named(filter.resource_type.as_ref()).map_err(to_status)?;
-        let log = self.services.history.list_deleted(call, consistency, filter).await.map_err(to_status)?;
-        let relationships = log.tuples.into_iter().map(from_logged).collect();
-        Ok(Response::new(wire::ListDeletedRelationshipsResponse { relationships, truncated: log.is_truncated }))
+        let denying = denying
+            .map(|it| to_check_item(call.language, it.resource, &it.permission, it.subject, it.context.as_ref()));
+        let denying = denying.transpose().map_err(to_status)?;
+        require_checks(&binding, denying.as_slice()).map_err(to_status)?;
+        let log = self.services.history.list_deleted(call, ListDeleted { consistency, filter, all_versions, denying });
+        let log = log.await.map_err(|error| to_status(redact_error(&binding, error)))?;
+        let from_deletion = |Deletion { logged, is_replaced }| wire::LoggedRelationship {
+            replaced: is_replaced,
+            ..from_logged(logged)
+        };
+        let relationships = log.deletions.into_iter().map(from_deletion).collect();
+        let truncated = log.is_truncated;
+        Ok(Response::new(wire::ListDeletedRelationshipsResponse { relationships, truncated, all_versions }))
     }
 
     async fn undo_relationships(
@@ -149,6 +161,7 @@ fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wir
         zookie: written.encode(),
         time: time.map(from_timestamp),
         write: record.map(from_record),
+        replaced: false,
     }
 }
 

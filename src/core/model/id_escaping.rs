@@ -34,7 +34,15 @@ pub fn escaped_object(object: &ObjectRef) -> Option<ObjectRef> {
 /// The name of `object` in stores with OpenFGA models, if its id is an escaped text that can be an id there.
 #[must_use]
 pub fn unescaped_object(object: &ObjectRef) -> Option<ObjectRef> {
-    let id = Some(object.object_id.as_str()).filter(|id| !needs_escape(id))?;
+    let text = unescape_id(object.object_id.as_str())?;
+    let unescaped = ObjectRef::of(Language::Openfga, object.object_type.as_str(), &text).ok();
+    unescaped.filter(|it| !it.object_id.is_wildcard())
+}
+
+/// The text that `id` stands for, if escaping can have made it.
+#[must_use]
+pub fn unescape_id(id: &str) -> Option<String> {
+    let id = Some(id).filter(|id| !needs_escape(id))?;
     let mut parts = id.split('=');
     let mut text = parts.next()?.as_bytes().to_vec();
     for part in parts {
@@ -45,9 +53,7 @@ pub fn unescaped_object(object: &ObjectRef) -> Option<ObjectRef> {
             None => text.extend([b'='].into_iter().chain(part.bytes())),
         }
     }
-    let text = String::from_utf8(text).ok().filter(|text| needs_escape(text))?;
-    let unescaped = ObjectRef::of(Language::Openfga, object.object_type.as_str(), &text).ok();
-    unescaped.filter(|it| !it.object_id.is_wildcard())
+    String::from_utf8(text).ok().filter(|text| needs_escape(text))
 }
 
 /// Whether escaping leaves this byte as it is.

@@ -62,11 +62,24 @@ pub struct TupleRow {
     pub written_at: Revision,
 }
 
-/// Tuples that existed, and do not at the revision of a view.
+/// A version of a tuple that a later write has deleted or replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FormerTuple {
+    /// The tuple as it was.
+    pub tuple: Tuple,
+    /// The revision of that write.
+    pub ended_at: Revision,
+    /// The qualifiers that it wrote; `None` for a deletion.
+    pub successor: Option<Qualifiers>,
+    /// Whether that write is the last change of the tuple.
+    pub is_last: bool,
+}
+
+/// Versions of tuples that existed, and do not at the revision of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeletedTuples {
-    /// Each as it last was, with the revision that deleted it.
-    pub rows: Vec<TupleRow>,
+    /// Those of one tuple come newest first.
+    pub rows: Vec<FormerTuple>,
     /// Whether the search stopped before the end.
     pub is_truncated: bool,
 }
@@ -213,7 +226,7 @@ pub trait ViewMetadata: Send + Sync {
         after: Revision,
     ) -> Result<BTreeSet<Revision>, StoreError>;
 
-    /// The deleted tuples of `resource` that history still has, among its first `max_versions` stored versions.
+    /// The former versions of the tuples of `resource` that history still has, among its first `max_versions` stored versions.
     fn deleted_tuples(&self, resource: &ObjectRef, max_versions: usize) -> Result<DeletedTuples, StoreError> {
         let _ = (resource, max_versions);
         Ok(DeletedTuples::default())

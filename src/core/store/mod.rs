@@ -18,9 +18,9 @@ pub use contextual_tuples::{Overlay, OverlayReader};
 pub use error::StoreError;
 pub use interface::{
     ChangeRecord, CommitObserver, CommittedChange, DeletedTuples, ExpiredChanges, ExpiredPage, ExpiringTuple,
-    Footprint, KeyValueVisitor, KeyValues, MetaKey, ReadView, RequestRecord, ScanOrder, StateBatch, StateStore,
-    StorageTier, StoreCatalog, StoreChange, SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of,
-    time_of,
+    Footprint, FormerTuple, KeyValueVisitor, KeyValues, MetaKey, ReadView, RequestRecord, ScanOrder, StateBatch,
+    StateStore, StorageTier, StoreCatalog, StoreChange, SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata,
+    metadata_of, time_of,
 };
 pub use memory::{MemoryBatch, MemoryStore};
 pub use memory_state::MemoryState;

@@ -13,7 +13,7 @@ mod undo;
 
 use std::sync::Arc;
 
-pub use deletions::DeletionLog;
+pub use deletions::{Deletion, DeletionLog, ListDeleted};
 pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use trail::TrailPage;
 pub use undo::{Undo, UndoAnswer, UndoResult};

@@ -1,7 +1,8 @@
-//! The deletions that a permission rests on: relationships that would deny it if they still existed.
+//! The deletions that a permission rests on: relationships that would deny it if they still stood as they did.
 //!
-//! The cluster decides that itself. A check brings a deleted relationship along, and if the answer gets worse, that was an
-//! exclusion, whether it was a ban, a membership in a banned group, or the start of an arrow.
+//! The cluster decides that itself. A check brings a former relationship along, and if the answer gets worse, that was an
+//! exclusion, whether it was a ban, a membership in a banned group, or the start of an arrow. Values of attributes cannot come
+//! with a check, so the call that lists them tries them.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,7 +17,10 @@ use quorate_convert::{ProofForm, typed_explanation};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::ObjectId;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
-use quorate_wire::authzed::v1::{CheckPermissionRequest, CheckPermissionResponse, RelationshipFilter};
+use quorate_wire::authzed::v1::{
+    CheckBulkPermissionsRequestItem, CheckPermissionRequest, CheckPermissionResponse, ReflectionDefinition,
+    RelationshipFilter,
+};
 use quorate_wire::quorate::v1::{ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
@@ -38,24 +42,36 @@ struct Candidate {
 }
 
 /// Finds the deleted exclusions for the permissions of one review.
-#[derive(Default)]
 pub(super) struct DeletedExclusions {
+    /// The types that have attributes.
+    holders: BTreeSet<String>,
     deleted: Mutex<HashMap<Object, Arc<[LoggedRelationship]>>>,
     is_incomplete: AtomicBool,
 }
 
 impl DeletedExclusions {
+    pub(super) fn new(definitions: &[ReflectionDefinition]) -> Self {
+        let holders = definitions.iter().filter(|definition| {
+            let mut subjects = definition.relations.iter().flat_map(|relation| &relation.subject_types);
+            subjects.any(|subject| ValueType::of_name(&subject.subject_definition_name).is_some())
+        });
+        let holders = holders.map(|definition| definition.name.clone()).collect();
+        Self { holders, deleted: Mutex::default(), is_incomplete: AtomicBool::default() }
+    }
+
     /// Whether a search may have missed a deletion that history has.
     pub(super) fn is_incomplete(&self) -> bool {
         self.is_incomplete.load(Ordering::Relaxed)
     }
 
-    /// The deleted relationships that would take away what `check` was answered with, each with its deletion.
+    /// The former relationships that would take away what `check` was answered with, each with the write that ended it. Of
+    /// the versions of one relationship, that is the latest such one; and none of those in `through`, which grant it.
     pub(super) async fn find(
         &self,
         cluster: &Connection,
         check: &CheckPermissionRequest,
         answer: &CheckPermissionResponse,
+        through: &[LoggedRelationship],
     ) -> Result<Vec<LoggedRelationship>, Failure> {
         let mut found: Vec<LoggedRelationship> = Vec::new();
         if answer.permissionship() == Permissionship::NoPermission {
@@ -64,6 +80,8 @@ impl DeletedExclusions {
         let none = Candidate { deleted: Vec::new(), known: Arc::default() };
         let mut candidates = VecDeque::from(self.extend(cluster, check, answer, &none).await?);
         for _ in 0..MAX_CHECKS {
+            let is_settled = |last: &LoggedRelationship| through.iter().chain(&found).any(|it| has_same_key(it, last));
+            candidates.retain(|candidate| !candidate.deleted.last().is_some_and(is_settled));
             let Some(candidate) = candidates.pop_front() else { break };
             let request = || {
                 let mut request = ProofForm::Typed.request(check.clone());
@@ -87,7 +105,40 @@ impl DeletedExclusions {
             }
         }
         self.is_incomplete.fetch_or(!candidates.is_empty(), Ordering::Relaxed);
+        found.extend(self.denying_values(cluster, check, answer).await?);
         Ok(found)
+    }
+
+    /// The former values that would deny it: of the subject, and of the objects that the answer shows.
+    async fn denying_values(
+        &self,
+        cluster: &Connection,
+        check: &CheckPermissionRequest,
+        answer: &CheckPermissionResponse,
+    ) -> Result<Vec<LoggedRelationship>, Failure> {
+        let mut objects = self.objects_of(answer);
+        let subject = check.subject.as_ref().and_then(|subject| subject.object.clone());
+        objects.extend(subject.map(|it| Object { object_type: it.object_type, id: it.object_id }));
+        let mut found = Vec::new();
+        for object in objects.iter().filter(|object| self.holders.contains(&object.object_type)) {
+            if self.deleted_on(cluster, check, object).await?.iter().any(is_value) {
+                let CheckPermissionRequest { resource, permission, subject, context, .. } = check.clone();
+                let denying = CheckBulkPermissionsRequestItem { resource, permission, subject, context };
+                found.extend(self.list(cluster, check, object, Some(denying)).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The objects in the proof of an answer whose relationships can exclude.
+    fn objects_of(&self, answer: &CheckPermissionResponse) -> BTreeSet<Object> {
+        let mut objects = BTreeSet::new();
+        let explanation = answer.debug_trace.as_ref().and_then(typed_explanation).unwrap_or_default();
+        self.is_incomplete.fetch_or(explanation.truncated, Ordering::Relaxed);
+        if let Some(root) = &explanation.root {
+            add_objects(root, false, &mut objects);
+        }
+        objects
     }
 
     /// The candidates that add to `tried` a deletion on an object that only its answer shows.
@@ -98,13 +149,7 @@ impl DeletedExclusions {
         answer: &CheckPermissionResponse,
         tried: &Candidate,
     ) -> Result<Vec<Candidate>, Failure> {
-        let mut objects = BTreeSet::clone(&tried.known);
-        let explanation = answer.debug_trace.as_ref().and_then(typed_explanation).unwrap_or_default();
-        self.is_incomplete.fetch_or(explanation.truncated, Ordering::Relaxed);
-        if let Some(root) = &explanation.root {
-            add_objects(root, false, &mut objects);
-        }
-        let known = Arc::new(objects);
+        let known = Arc::new(&*tried.known | &self.objects_of(answer));
         let mut candidates = Vec::new();
         for object in known.difference(&tried.known) {
             for logged in self.deleted_on(cluster, check, object).await?.iter().filter(|it| may_exclude(it, check)) {
@@ -125,22 +170,34 @@ impl DeletedExclusions {
         if let Some(known) = known {
             return Ok(known);
         }
+        let deleted: Arc<[LoggedRelationship]> = self.list(cluster, check, object, None).await?.into();
+        self.deleted.lock().insert(object.clone(), Arc::clone(&deleted));
+        Ok(deleted)
+    }
+
+    async fn list(
+        &self,
+        cluster: &Connection,
+        check: &CheckPermissionRequest,
+        object: &Object,
+        denying: Option<CheckBulkPermissionsRequestItem>,
+    ) -> Result<Vec<LoggedRelationship>, Failure> {
         let filter = RelationshipFilter {
             resource_type: object.object_type.clone(),
             optional_resource_id: object.id.clone(),
             ..RelationshipFilter::default()
         };
-        let request = ListDeletedRelationshipsRequest { consistency: check.consistency.clone(), filter: Some(filter) };
-        let listed = cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await;
-        let deleted: Arc<[LoggedRelationship]> = match listed {
+        let consistency = check.consistency.clone();
+        let request =
+            ListDeletedRelationshipsRequest { consistency, filter: Some(filter), all_versions: true, denying };
+        match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
             Ok(listed) => {
-                self.is_incomplete.fetch_or(listed.truncated, Ordering::Relaxed);
-                listed.relationships.into()
+                self.is_incomplete.fetch_or(listed.truncated || !listed.all_versions, Ordering::Relaxed);
+                // An earlier node has tried nothing.
+                Ok(if listed.all_versions || request.denying.is_none() { listed.relationships } else { Vec::new() })
             }
-            Err(error) => self.pass_over(error).map(|()| Arc::default())?,
-        };
-        self.deleted.lock().insert(object.clone(), Arc::clone(&deleted));
-        Ok(deleted)
+            Err(error) => self.pass_over(error).map(|()| Vec::new()),
+        }
     }
 
     /// A review needs no deletions to be right. So it goes on where an earlier node lacks the call, the key may not make
@@ -177,6 +234,18 @@ fn may_exclude(logged: &LoggedRelationship, check: &CheckPermissionRequest) -> b
             && named.object_type == asked.object_type
             && named.object_id != asked.object_id
             && named.object_id != ObjectId::WILDCARD;
-        !is_another && ValueType::of_name(&named.object_type).is_none()
+        !is_another && !is_value(logged)
+    })
+}
+
+fn is_value(logged: &LoggedRelationship) -> bool {
+    let subject = logged.relationship.as_ref().and_then(|it| it.subject.as_ref()?.object.as_ref());
+    subject.is_some_and(|subject| ValueType::of_name(&subject.object_type).is_some())
+}
+
+fn has_same_key(one: &LoggedRelationship, other: &LoggedRelationship) -> bool {
+    let both = one.relationship.as_ref().zip(other.relationship.as_ref());
+    both.is_some_and(|(one, other)| {
+        one.resource == other.resource && one.relation == other.relation && one.subject == other.subject
     })
 }

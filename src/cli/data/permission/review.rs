@@ -41,7 +41,7 @@ Examples:
   quorate permission review --subject user:tom --at 2026-12-01T10:00:00Z
 
 For each permission, it shows one way that suffices: its relationships, when each was written, through which key and why. \
-It also shows the deletions of relationships that would deny it, while history has them. There may be further \
+It also shows who deleted or weakened a ban or a flag that would deny it, while history has that. There may be further \
 ways; `permission expand` shows all. Without --at, it reads the latest state. All of the report is of one state; for \
 types with a floor, that needs a key of the scope `audit`.";
 
@@ -91,7 +91,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReviewArgs) -> Result
                 definitions: schema.definitions.clone(),
                 permission: args.permission.clone(),
                 logged: Mutex::default(),
-                exclusions: DeletedExclusions::default(),
+                exclusions: DeletedExclusions::new(&schema.definitions),
             };
             let grants = review.grants(&args).await?;
             if review.exclusions.is_incomplete() {
@@ -291,7 +291,7 @@ impl Review {
                 ReasonKind::Excludes | ReasonKind::Irrelevant => {}
             }
         }
-        grant.deleted_exclusions = self.exclusions.find(&self.cluster, &check, &answer).await?;
+        grant.deleted_exclusions = self.exclusions.find(&self.cluster, &check, &answer, &grant.through).await?;
         Ok(grant)
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Grant {
     pub(super) excluded: Vec<String>,
     /// The relationships of one way that suffices, from the resource to the subject.
     pub(super) through: Vec<LoggedRelationship>,
-    /// The relationships that would deny it, each with the write that deleted it.
+    /// The relationships that would deny it, each with the write that deleted or replaced it.
     pub(super) deleted_exclusions: Vec<LoggedRelationship>,
     /// What else that way has, such as comparisons of attributes.
     pub(super) notes: Vec<String>,
@@ -65,11 +65,10 @@ impl Grant {
             ]
         };
         let notes = self.notes.iter().map(|note| [note.clone(), String::new(), String::new(), String::new()]);
-        let deleted = self
-            .deleted_exclusions
-            .iter()
-            .map(step)
-            .map(|[relationship, time, key, reason]| [format!("deleted {relationship}"), time, key, reason]);
+        let deleted = self.deleted_exclusions.iter().map(|logged| {
+            let [relationship, time, key, reason] = step(logged);
+            [format!("{} {relationship}", if logged.replaced { "replaced" } else { "deleted" }), time, key, reason]
+        });
         let steps: Vec<[String; 4]> = self.through.iter().map(step).chain(notes).chain(deleted).collect();
         if steps.is_empty() { vec![Default::default()] } else { steps }
     }
@@ -77,7 +76,13 @@ impl Grant {
     fn into_json(self) -> Value {
         let [resource, permission, subject, _] = self.cells();
         let through: Vec<Value> = self.through.into_iter().map(logged_to_json).collect();
-        let deleted: Vec<Value> = self.deleted_exclusions.into_iter().map(logged_to_json).collect();
+        let deletion = |logged: LoggedRelationship| {
+            let replaced = logged.replaced;
+            let mut object = logged_to_json(logged);
+            object["replaced"] = json!(replaced);
+            object
+        };
+        let deleted: Vec<Value> = self.deleted_exclusions.into_iter().map(deletion).collect();
         let mut object = json!({
             "resource": resource, "permission": permission, "subject": subject, "excluded": self.excluded, "through": through,
             "notes": self.notes, "deleted_exclusions": deleted,

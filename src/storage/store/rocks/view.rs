@@ -20,7 +20,7 @@ use quorate_core::model::{
     Counter, IdempotencyKey, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId,
     SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleKey, TypeName, WriteRecord,
 };
-use quorate_core::store::DeletedTuples;
+use quorate_core::store::{DeletedTuples, FormerTuple};
 
 use super::super::{
     Models, ReadView, RequestRecord, ScanOrder, StorageTier, StoreError, StoredSchema, SubjectRow, TupleReader,
@@ -146,10 +146,10 @@ impl ViewMetadata for RocksView {
         let mut iterator = mvcc::iterate(db, Family::TuplesByResource, &within, SeekRange::Any, StorageTier::Disk);
         iterator.seek(within.bytes());
         let mut rows = Vec::new();
-        // The versions of a tuple come newest first. The first that the view shows decides; after a tombstone, the next
-        // one says what was deleted.
-        let mut decided: Vec<u8> = Vec::new();
-        let mut tombstone: Option<Revision> = None;
+        // The versions of a tuple come newest first, so each but the first that the view shows was ended by the one before.
+        let mut current: Vec<u8> = Vec::new();
+        let mut later: Option<TupleVersion> = None;
+        let mut is_last = true;
         for _ in 0..max_versions {
             let Some((key, value)) = iterator.item().filter(|(key, _)| key.starts_with(within.bytes())) else {
                 return iterator.status().map_err(engine).map(|()| DeletedTuples { rows, is_truncated: false });
@@ -157,12 +157,13 @@ impl ViewMetadata for RocksView {
             let (tuple, at) = keys::split_version(ORDER, key)?;
             if at <= self.pin.revision() {
                 let qualifiers = values::decode_tuple(keys::place(ORDER), value)?;
-                if tuple != decided.as_slice() {
-                    tuple.clone_into(&mut decided);
-                    tombstone = qualifiers.is_none().then_some(at);
-                } else if let Some((written_at, qualifiers)) = tombstone.take().zip(qualifiers) {
-                    let (key, _) = keys::decode_tuple_key(ORDER, key)?;
-                    rows.push(TupleRow { tuple: Tuple { key, qualifiers }, written_at });
+                let end = later.replace((at, qualifiers.clone()));
+                if tuple != current.as_slice() {
+                    tuple.clone_into(&mut current);
+                    is_last = true;
+                } else if let Some(((ended_at, successor), qualifiers)) = end.zip(qualifiers) {
+                    let tuple = Tuple { key: keys::decode_tuple_key(ORDER, key)?.0, qualifiers };
+                    rows.push(FormerTuple { tuple, ended_at, successor, is_last: std::mem::take(&mut is_last) });
                 }
             }
             iterator.next();
