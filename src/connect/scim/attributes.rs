@@ -169,6 +169,11 @@ impl Attribute {
         if let ValueType::Complex(parts) = self.value { parts } else { &[] }
     }
 
+    /// Whether it names one other user. Only the id is stored, so its parts never change one by one.
+    pub(super) fn is_manager(&self) -> bool {
+        self.parts() == MANAGER
+    }
+
     /// Whether only this server sets it. Providers send such attributes back as they got them.
     pub(super) fn is_read_only(&self) -> bool {
         matches!(self.name, "id" | "meta")
@@ -209,7 +214,13 @@ impl Attribute {
                 Some(number.to_string().into())
             }
             (ValueType::Complex(parts), Value::Object(_)) => {
-                Some(read_object(parts, value)?).filter(|object| !object.is_empty()).map(Value::Object)
+                let object = Some(read_object(parts, value)?).filter(|object| !object.is_empty()).map(Value::Object);
+                match field(value, "$ref").and_then(Value::as_str) {
+                    Some(address) if self.is_manager() && object.is_none() => {
+                        self.read_one(&referenced_id(address).into())?
+                    }
+                    Some(_) | None => object,
+                }
             }
             // And a manager as nothing but its id.
             (ValueType::Complex(parts), Value::String(_)) if named(parts, "value").is_some() => {

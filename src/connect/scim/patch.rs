@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::attributes::{
-    Attribute, EMPLOYEE, ResourceKind, is_marked_deleted, named, read_object, referenced_id, unwrapped_role,
+    Attribute, EMPLOYEE, ENTERPRISE, ResourceKind, is_marked_deleted, named, read_object, referenced_id, unwrapped_role,
 };
 use super::filter::{Filter, FilterError, Path};
 use super::lists::{changed_list, empty_removal, is_empty_list, keep_single_role, replace_list};
@@ -124,6 +124,10 @@ impl Draft {
         let op = Operation::read(operation)?;
         let has_path = field(operation, "path").is_some();
         for (text, value) in targets(kind, op, operation)? {
+            if let Some(path) = manager_of_reference(kind, text) {
+                self.change_manager(patched, op, &path, value)?;
+                continue;
+            }
             match Path::parse(kind, text) {
                 Ok(path) if path.attribute.name == "members" => self.change_members(patched, op, &path, value)?,
                 Ok(path) if path.parents.first().unwrap_or(&path.attribute).is_read_only() => {}
@@ -158,6 +162,26 @@ impl Draft {
             }
         }
         Ok(())
+    }
+
+    /// Changes the manager by the path of its `$ref`. Providers also send an empty address, or one of their own, beside the id;
+    /// that does not replace a manager whom the request has just set.
+    fn change_manager(
+        &mut self,
+        patched: &Patched<'_>,
+        op: Operation,
+        path: &Path,
+        address: &Value,
+    ) -> Result<(), ScimError> {
+        let directory = &*patched.operations.directory;
+        let id =
+            elements(address).first().and_then(Value::as_str).map(referenced_id).filter(|_| op != Operation::Remove);
+        let present = self.attributes.get(ENTERPRISE).and_then(|employee| employee["manager"]["value"].as_str());
+        let is_new = present.is_some() && present != directory.get(patched.id).and_then(|user| user.manager());
+        if is_new && id.is_none_or(|id| directory.get(id).is_none()) {
+            return Ok(());
+        }
+        self.change(op, path, &id.into())
     }
 
     fn change_members(
@@ -309,6 +333,12 @@ fn targets(kind: ResourceKind, op: Operation, operation: &Value) -> Result<Vec<(
     }
 }
 
+/// The path of the manager, if `text` is that of its `$ref`.
+fn manager_of_reference(kind: ResourceKind, text: &str) -> Option<Path> {
+    let (parent, part) = text.trim().rsplit_once(['.', '/'])?;
+    Path::parse(kind, parent).ok().filter(|path| part.eq_ignore_ascii_case("$ref") && path.attribute.is_manager())
+}
+
 /// Whether `path` names the resource itself: by nothing, or by its schema.
 fn is_whole(kind: ResourceKind, path: &str) -> bool {
     let path = path.trim().trim_matches(['/', ':']);
@@ -344,7 +374,7 @@ fn resembles(path: &str, names: &[&str]) -> bool {
 /// Whether such a path may mean something else of a user that mappings grant by, as `role` and `User.department` do.
 fn ends_like_stored(path: &str) -> bool {
     let words = standard_words(path);
-    let last = words.iter().rfind(|word| *word != "value");
+    let last = words.iter().rfind(|word| !["value", "ref"].contains(&word.as_str()));
     last.is_some_and(|last| {
         ["role", "email", "title", "usertype"].contains(&last.as_str()) || named(EMPLOYEE, last).is_some()
     })
@@ -384,8 +414,14 @@ fn inner<'m>(object: &'m mut Map<String, Value>, attribute: &Attribute) -> &'m m
 
 /// Sets an attribute that is no list. The parts of a complex one that `value` does not name stay.
 pub(super) fn set(object: &mut Map<String, Value>, attribute: &Attribute, value: &Value) -> Result<(), ScimError> {
-    if let (Value::Object(_), [_, ..]) = (value, attribute.parts()) {
-        return merge(inner(object, attribute), attribute, value);
+    if let (Value::Object(parts), [_, ..]) = (value, attribute.parts()) {
+        if !attribute.is_manager() {
+            return merge(inner(object, attribute), attribute, value);
+        }
+        let says = |name: &str| parts.keys().any(|part| part.eq_ignore_ascii_case(name));
+        if !parts.is_empty() && !says("value") && !says("$ref") && object.contains_key(attribute.name) {
+            return Err(ScimError::invalid("invalidValue", "a manager needs its id as value, or a $ref"));
+        }
     }
     match attribute.read_one(value)? {
         Some(value) => object.insert(attribute.name.to_owned(), value),

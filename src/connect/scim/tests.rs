@@ -339,6 +339,42 @@ fn a_department_goes_however_that_is_spelled_or_the_request_fails() {
 }
 
 #[test]
+fn a_manager_is_replaced_however_it_is_named_or_the_request_fails() {
+    const EVE: &str = "https://idp.example.com/v2/Users/eve";
+    let replace = |path: &str, value: Value| json!({ "op": "replace", "path": path, "value": value });
+    let whole = &format!("{ENTERPRISE}:manager");
+    for (operations, status, manager) in [
+        (json!([replace(whole, json!({ "$ref": EVE }))]), 200, Some("eve")),
+        (json!([replace(whole, json!({ "value": "", "$ref": "../Users/eve/" }))]), 200, Some("eve")),
+        (json!([replace(whole, json!([{ "$ref": EVE }]))]), 200, Some("eve")),
+        (json!([replace(ENTERPRISE, json!({ "manager": { "$ref": EVE } }))]), 200, Some("eve")),
+        (json!([replace(&format!("{whole}.$ref"), json!(EVE))]), 200, Some("eve")),
+        (json!([{ "op": "add", "value": { "manager.$ref": EVE } }]), 200, Some("eve")),
+        (json!([replace(whole, json!({ "value": "eve", "$ref": "/people/17" }))]), 200, Some("eve")),
+        (
+            json!([replace("manager.value", json!("eve")), replace("manager.$ref", json!("/people/17"))]),
+            200,
+            Some("eve"),
+        ),
+        (json!([replace("manager.$ref", json!("/people/17"))]), 200, None),
+        (json!([{ "op": "remove", "path": "manager.$ref" }]), 200, None),
+        (json!([replace(whole, json!({ "$ref": null }))]), 200, None),
+        (json!([replace(whole, json!({}))]), 200, None),
+        (json!([replace(whole, json!({ "displayName": "Eve" }))]), 400, Some("bob")),
+        (json!([replace("User.manager.$ref", json!(EVE))]), 400, Some("bob")),
+    ] {
+        let mut provider = Provider::with_team();
+        assert_eq!(provider.patch("/Users/ada", &json!([replace(whole, json!("bob"))])), 200);
+        let answered = provider.patch("/Users/ada", &operations);
+        let expected = Vec::from_iter(manager.map(str::to_owned));
+        assert_eq!((answered, provider.given("user:ada#manager@user:")), (status, expected), "{operations}");
+    }
+    let mut provider = Provider::with_team();
+    provider.send("PUT /Users/ada", "", &json!({ "userName": "ada", (ENTERPRISE): { "manager": { "$ref": EVE } } }));
+    assert_eq!(provider.given("user:ada#manager@user:"), ["eve"]);
+}
+
+#[test]
 fn active_false_counts_even_if_the_rest_is_refused() {
     let leaves = json!({ "op": "replace", "path": "active", "value": false });
     let beside = |other: Value| json!({ "Operations": [other, leaves] });
