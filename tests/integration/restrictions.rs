@@ -413,6 +413,102 @@ async fn a_store_of_openfga_moves_with_its_suspensions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_and_its_verification_fail_during_a_rollout() {
+    let (source, _) = Site::start(&[]).await;
+    let target = source.beside().await;
+    for (name, rule) in [("now.zed", "viewer"), ("next.zed", "viewer - banned")] {
+        let doc =
+            format!("definition doc {{\nrelation viewer: user\nrelation banned: user\npermission view = {rule}\n}}");
+        std::fs::write(source.path(name), format!("definition user {{}}\n{doc}")).unwrap();
+    }
+    source.done(&format!("schema write {}", source.path("now.zed"))).await;
+    source.done("relationship touch doc:1#viewer@user:tom doc:1#banned@user:tom").await;
+    let start = async |site: &Site| {
+        let kept = site.done(&format!("schema write {} --candidate --json", source.path("next.zed"))).await.json();
+        site.done(&format!("schema rollout start {} --by subject --share 100%", kept["version"].as_str().unwrap()))
+            .await;
+    };
+    let fails = async |site: &Site, line: &str, side: &str| {
+        let ran = site.run(KEY, line).await;
+        assert!(ran.code == Some(1) && ran.err.contains(&format!("the {side} has a rollout")), "{line}: {ran:?}");
+    };
+    let from = format!("--from {} --from-key {KEY}", source.address());
+    let copy = format!("migrate from-spicedb --state {} {from}", target.path("state.json"));
+    let verify = format!("migrate verify --checks 0 {from}");
+
+    start(&source).await;
+    fails(&target, &copy, "source").await;
+    assert!(!target.done("schema read").await.out.contains("definition doc {"), "nothing was changed");
+    fails(&source, &format!("migrate to-backup {}", source.path("old.zedbackup")), "source").await;
+    source.done("schema rollout back").await;
+    target.done(&copy).await;
+
+    start(&target).await;
+    fails(&target, &verify, "target").await;
+    target.done("schema rollout back").await;
+    let follow = format!("{copy} --follow --skip-restrictions");
+    tokio::join!(fails(&target, &follow, "source"), start(&source));
+    fails(&target, &verify, "source").await;
+    source.done("schema rollout finish").await;
+    target.done(&format!("{copy} --schema-changes apply")).await;
+    target.done(&verify).await;
+    assert!(!target.allows("doc:1 view user:tom").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_follows_new_models_and_names_the_copy_of_a_deleted_store() {
+    let (source, _) = Site::start(&[]).await;
+    let target = source.beside().await;
+    for (name, rule) in [("now.fga", "viewer"), ("next.fga", "viewer but not banned")] {
+        let relations = format!("    define viewer: [user]\n    define banned: [user]\n    define view: {rule}\n");
+        std::fs::write(
+            source.path(name),
+            format!("model\n  schema 1.1\ntype user\ntype doc\n  relations\n{relations}"),
+        )
+        .unwrap();
+    }
+    let created = source.done("store create fga --language openfga --json").await.json();
+    let id = created["id"].as_str().unwrap();
+    let write = |name: &str| format!("schema write {} --store {id}", source.path(name));
+    source.done(&write("now.fga")).await;
+    source.done(&format!("relationship touch doc:1#viewer@user:tom doc:1#banned@user:tom --store {id}")).await;
+    let copy = format!("migrate from-openfga --from {} --from-key {KEY}", source.address());
+    assert_eq!(target.done(&copy).await.err, "");
+    target.done(&write("next.fga")).await;
+    let other = target.run(KEY, &copy).await;
+    assert!(other.code == Some(1) && other.err.contains("not the latest one of the source"), "{other:?}");
+
+    source.done(&format!("relationship touch doc:2#viewer@user:tom --store {id}")).await;
+    source.done(&write("next.fga")).await;
+    let arrives = async |question: &str| {
+        eventually(question, LIMIT, async || {
+            if target.allows(&format!("{question} --store {id}")).await { Ok(()) } else { Err("denied") }
+        })
+        .await;
+    };
+    let changes = async {
+        arrives("doc:2 view user:tom").await;
+        source.done(&write("now.fga")).await;
+        arrives("doc:1 view user:tom").await;
+        source.done(&format!("store delete {id}")).await;
+    };
+    let follow = format!("{copy} --follow");
+    let (followed, ()) = tokio::join!(target.run(KEY, &follow), changes);
+    assert!(followed.code != Some(0) && followed.err.contains(id), "{followed:?}");
+    let again = target.done(&format!("{copy} --json")).await;
+    assert!(again.json()["only_at_target"][0]["id"] == id && again.err.contains("still grants access"), "{again:?}");
+    let verified = target
+        .run(KEY, &format!("migrate verify --from {} --from-key {KEY} --from-store gone", source.address()))
+        .await;
+    assert!(
+        verified.code == Some(1) && verified.err.contains("gone") && verified.err.contains("still grants access"),
+        "{verified:?}"
+    );
+    let only = target.run(KEY, &format!("{copy} --only {id}")).await;
+    assert!(only.code == Some(2) && only.err.contains("still grants access"), "{only:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_stops_at_an_attribute_with_two_values_until_it_is_mended() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;

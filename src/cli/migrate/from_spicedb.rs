@@ -31,7 +31,7 @@ Examples:
 
 Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once \
 everything is copied. The file of --state records the progress: after any interruption, repeat the command to continue. \
-From another Quorate, suspensions and floors come along. docs/start/from-spicedb.md describes a whole migration.";
+From another Quorate, suspensions and floors come along, and a rollout of a schema must end first. docs/start/from-spicedb.md describes a whole migration.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -80,11 +80,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
         saved = prepared => saved?,
     };
     file.save(&saved)?;
-    // Only Quorate has restrictions. They come first, so that no relationship ever counts here without them.
-    let mut restrictions = Zookie::decode(&saved.start).ok().map(|_| {
-        let target = Some(destination.reader().connection());
-        RestrictionCopy::new(source.connection(), target, Language::Spicedb, args.patience, args.restrictions)
-    });
+    // They come first, so that no relationship ever counts here without them.
+    let mut restrictions = restriction_copy(&source, &destination, &saved.start, &args);
     if let Some(restrictions) = &mut restrictions {
         tokio::select! {
             biased;
@@ -122,6 +119,18 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
     Err(Failure::with_exit(interrupt.exit(), "stopped before it had caught up").hint("repeat the command to continue"))
 }
 
+/// `None` unless `token` shows that the source is a Quorate, since no other has restrictions.
+fn restriction_copy(
+    source: &Source,
+    destination: &Destination,
+    token: &str,
+    args: &FromSpicedbArgs,
+) -> Option<RestrictionCopy> {
+    Zookie::decode(token).ok()?;
+    let target = Some(destination.reader().connection());
+    Some(RestrictionCopy::new(source.connection(), target, Language::Spicedb, args.patience, args.restrictions))
+}
+
 async fn newest(source: &Source, args: &FromSpicedbArgs) -> Result<Head, Failure> {
     let mut backoff = Backoff::new(args.patience);
     loop {
@@ -149,6 +158,9 @@ async fn begin(
     {
         return Err(Failure::usage(format!("{} is the cluster that this would write to", args.source.from))
             .hint("nothing was changed; --from names the source, and --endpoint the cluster for the copy"));
+    }
+    if let Some(mut restrictions) = restriction_copy(source, destination, &head.token, args) {
+        restrictions.refuse_rollouts().await?;
     }
     let (types, held) = destination.content().await?;
     if let (Some(example), false, false) = (&held, args.replace, args.keep) {

@@ -103,6 +103,8 @@ impl SourceReplication<'_> {
         ended?;
         if self.until == StopCondition::Interrupted {
             tighten_at_stop(self.restrictions.iter_mut().collect()).await?;
+        } else if let Some(restrictions) = self.restrictions.as_mut().filter(|_| followed.caught_up) {
+            self.interrupt.unless_interrupted(restrictions.refuse_rollouts()).await.transpose()?;
         }
         Ok(followed)
     }

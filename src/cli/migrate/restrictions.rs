@@ -5,6 +5,8 @@
 //! may have lost relationships just before. It marks its suspensions in their reasons, and ends no others. Floors are never
 //! lowered.
 //!
+//! A rollout cannot come along, and the schema that both sides show is then not the one that decides. So it stops a move.
+//!
 //! Invariant: no change arrives at the target before a suspension that preceded it at the source, and still holds there.
 
 use std::collections::BTreeMap;
@@ -18,7 +20,7 @@ use quorate_cli_data::floor::{self, FloorsByType};
 use quorate_core::model::Language;
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::{
-    Floor, GetFloorsRequest, GetFloorsResponse, ListSuspensionsRequest, SetFloorsRequest, Suspension,
+    Floor, GetFloorsRequest, GetFloorsResponse, GetRolloutRequest, ListSuspensionsRequest, SetFloorsRequest, Suspension,
 };
 use tonic::{Code, Response, Status};
 
@@ -112,7 +114,11 @@ impl RestrictionCopy {
         let is_foreign = matches!(wanted, Ok(None));
         self.due = (!is_foreign).then(|| Instant::now() + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR));
         self.has_source_changed = false;
-        self.unless_skipped(wanted)
+        let wanted = self.unless_skipped(wanted)?;
+        if !is_foreign {
+            self.refuse_rollouts().await?;
+        }
+        Ok(wanted)
     }
 
     /// Gives the target the restrictions that may have preceded changes which were just read. `token` is the state after
@@ -122,7 +128,32 @@ impl RestrictionCopy {
             return Ok(());
         }
         let copied = self.copy().await.map(drop);
-        self.unless_skipped(copied)
+        self.unless_skipped(copied)?;
+        self.refuse_rollouts().await
+    }
+
+    /// Fails while a side rolls out a schema. That cannot be skipped, since the rollout can be ended at any time.
+    pub(super) async fn refuse_rollouts(&mut self) -> Result<(), Failure> {
+        for (name, side) in [("source", Some(self.source.clone())), ("target", self.target.clone())] {
+            let Some(side) = side else { continue };
+            let answer = self.ask(&side, async |node| node.schema_versions().get_rollout(GetRolloutRequest {}).await);
+            let rollout = match answer.await {
+                Ok(answer) => Ok(answer.rollout),
+                Err(error) if error.code() == Code::Unimplemented => Ok(None),
+                Err(error) => Err(Failure::from(error).at(format_args!("the rollout of the {name}"))),
+            };
+            if let Some(rollout) = self.unless_skipped(rollout)? {
+                let message = format!(
+                    "the {name} has a rollout of the schema version {}, so it decides checks by another schema than the other side",
+                    rollout.version
+                );
+                let hint = format!(
+                    "end it at the {name} with `quorate schema rollout finish` or `quorate schema rollout back`, and repeat the command"
+                );
+                return Err(Failure::new(message).hint(hint));
+            }
+        }
+        Ok(())
     }
 
     async fn copy(&mut self) -> Result<Option<Restrictions>, Failure> {

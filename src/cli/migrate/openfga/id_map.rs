@@ -73,6 +73,14 @@ impl IdMap {
         }
     }
 
+    /// Returns the id of the store that `copy` can be a copy of.
+    pub(super) fn original_of<'a>(&'a self, copy: &'a str) -> Option<&'a str> {
+        match self {
+            Self::Same => Some(copy),
+            Self::Own { saved, .. } => saved.stores.iter().find(|(_, it)| it.id == copy).map(|(id, _)| id.as_str()),
+        }
+    }
+
     /// Saves the ids of a store's copy.
     pub(super) fn keep(&mut self, store: &str, copied: &CopiedStore) -> Result<(), Failure> {
         let Self::Own { path, saved } = self else { return Ok(()) };
@@ -99,6 +107,7 @@ mod tests {
         let copied = CopiedStore { id: "T".to_owned(), models: BTreeMap::from([("M".to_owned(), "N".to_owned())]) };
         ids.keep("S", &copied).expect("writable");
         assert_eq!(IdMap::open(&path, "a:1").expect("it is ours").copy_of("S"), Some(copied.clone()));
+        assert_eq!([ids.original_of("T"), ids.original_of("S")], [Some("S"), None]);
         assert!(IdMap::open(&path, "b:1").err().expect("another server").message().contains("a:1 gave, not b:1"));
         fs::write(&path, "{}").expect("writable");
         assert!(IdMap::open(&path, "a:1").err().expect("no ids").message().contains("does not hold the ids"));

@@ -6,7 +6,7 @@
 //! copies.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::OpenfgaEndpoint;
 use id_map::IdMap;
@@ -16,6 +16,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{Output, note, print_line, progress};
 use quorate_cli_common::tls::TlsArgs;
+use quorate_wire::openfga::v1::Store;
 use serde_json::json;
 use store_copy::{StoreCopy, StoreCopyResult};
 pub(super) use to_openfga as run_back;
@@ -38,6 +39,8 @@ are equal. After any interruption, repeat the command. docs/start/from-openfga.m
 
 /// The time between two requests to a source without new changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between two looks at the stores of a source that is followed. OpenFGA goes on answering about a deleted one.
+const STORES_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = MOD_EXAMPLES)]
@@ -83,34 +86,53 @@ async fn move_stores(
         let left = "repeat the command to continue: what was copied is found again";
         Failure::with_exit(interrupt.exit(), "stopped before both sides were equal").hint(left)
     };
-    let mut moving = migrated.ok_or_else(stopped)??;
-    report(&moving, &ids, as_json)?;
+    let (mut moving, left_over) = migrated.ok_or_else(stopped)??;
+    for Store { id, name, .. } in &left_over {
+        note(format_args!(
+            "warning: the target has the store {id} ({name}), and the source has not; if it is the copy of a deleted one, it \
+             still grants access: delete it"
+        ));
+    }
+    report(&moving, &left_over, &ids, as_json)?;
     if args.follow {
         note("both sides are equal; following the changes of the source");
         match interrupt.unless_interrupted(follow(source, destination, &mut ids, &mut moving)).await {
-            Some(Err(failure)) => return Err(failure),
+            Some(Err(failure)) => {
+                let deleted = tokio::time::timeout(STORES_INTERVAL, deleted_store(source, &moving)).await;
+                return Err(deleted.ok().flatten().unwrap_or(failure));
+            }
             Some(Ok(never)) => match never {},
             None => {
                 tighten_at_stop(moving.iter_mut().map(|one| &mut one.restrictions).collect()).await?;
-                report(&moving, &ids, as_json)?;
+                report(&moving, &left_over, &ids, as_json)?;
             }
         }
     }
     Ok(Exit::Done)
 }
 
-/// Copies each store, and follows its changes until both sides are equal.
+/// Copies each store, and follows its changes until both sides are equal. Also returns the stores of the destination that may
+/// be copies of deleted ones.
 async fn migrate(
     source: &OpenfgaEndpoint,
     destination: &OpenfgaEndpoint,
     ids: &mut IdMap,
     args: &CopyArgs,
-) -> Result<Vec<StoreCopy>, Failure> {
+) -> Result<(Vec<StoreCopy>, Vec<Store>), Failure> {
     source.probe().await?;
     destination.probe().await?;
     let mut stores = source.stores().await?;
+    let mut left_over = destination.stores().await?;
+    left_over.retain(|copy| {
+        ids.original_of(&copy.id).is_some_and(|original| {
+            stores.iter().all(|store| store.id != original)
+                && (args.only.is_empty() || args.only.iter().any(|id| id == original))
+        })
+    });
     if let Some(missing) = args.only.iter().find(|id| stores.iter().all(|store| store.id != **id)) {
-        return Err(Failure::usage(format!("the source has no store {missing}")));
+        let failure = Failure::usage(format!("the source has no store {missing}"));
+        let copy = left_over.iter().find(|copy| ids.original_of(&copy.id) == Some(missing));
+        return Err(if let Some(copy) = copy { failure.hint(copy_hint(&copy.id)) } else { failure });
     }
     stores.retain(|store| args.only.is_empty() || args.only.contains(&store.id));
     let mut moving = Vec::new();
@@ -123,7 +145,19 @@ async fn migrate(
         }
         moving.push(one);
     }
-    Ok(moving)
+    Ok((moving, left_over))
+}
+
+fn copy_hint(copy: &str) -> String {
+    format!("its copy {copy} still grants access: delete that at the target")
+}
+
+/// The failure if the source has deleted a store that is followed; `None` also if it cannot be asked.
+async fn deleted_store(source: &OpenfgaEndpoint, moving: &[StoreCopy]) -> Option<Failure> {
+    let stores = source.stores().await.ok()?;
+    let one = moving.iter().find(|one| stores.iter().all(|store| store.id != one.moved.id))?;
+    let message = format!("the source no longer has the store {} ({})", one.moved.id, one.moved.name);
+    Some(Failure::new(message).hint(copy_hint(&one.copied.id) + ", and repeat the command"))
 }
 
 async fn follow(
@@ -134,7 +168,12 @@ async fn follow(
 ) -> Result<std::convert::Infallible, Failure> {
     let bar = progress(None);
     let mut total = 0;
+    let mut listed = Instant::now();
     loop {
+        if listed.elapsed() >= STORES_INTERVAL {
+            deleted_store(source, moving).await.map_or(Ok(()), Err)?;
+            listed = Instant::now();
+        }
         let mut changes = 0;
         for one in &mut *moving {
             let wanted = if one.restrictions.is_due() { one.restrictions.tighten().await? } else { None };
@@ -152,7 +191,7 @@ async fn follow(
     }
 }
 
-fn report(moving: &[StoreCopy], ids: &IdMap, as_json: bool) -> Result<(), Failure> {
+fn report(moving: &[StoreCopy], left_over: &[Store], ids: &IdMap, as_json: bool) -> Result<(), Failure> {
     let has_new_ids = matches!(ids, IdMap::Own { .. });
     let row = |one: &StoreCopy| {
         let StoreCopyResult { id, name, models, tuples, deleted, changes } = &one.moved;
@@ -170,7 +209,9 @@ fn report(moving: &[StoreCopy], ids: &IdMap, as_json: bool) -> Result<(), Failur
         row
     };
     if as_json {
-        return print_line(json!({ "stores": moving.iter().map(row).collect::<Vec<_>>() }));
+        let stores: Vec<_> = moving.iter().map(row).collect();
+        let left_over: Vec<_> = left_over.iter().map(|store| json!({ "id": store.id, "name": store.name })).collect();
+        return print_line(json!({ "stores": stores, "only_at_target": left_over }));
     }
     if moving.is_empty() {
         return print_line("the source has no stores");

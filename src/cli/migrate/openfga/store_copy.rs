@@ -135,6 +135,15 @@ impl StoreCopy {
             }
             self.models.insert(0, copy);
         }
+        // A model that was written there would decide instead.
+        let latest = destination.latest_model(&to).await?;
+        if self.models.first().is_some_and(|copy| *copy != latest) {
+            let message =
+                format!("the latest model of the copy {to} is {latest}, which is not the latest one of the source");
+            return Err(Failure::new(message).hint(
+                "at the source, write the model that shall decide, even if it is the same, and repeat the command",
+            ));
+        }
         self.moved.models = wanted.len();
         self.latest = wanted.into_iter().next().map(|model| model.id).unwrap_or_default();
         Ok(())
@@ -216,8 +225,8 @@ impl StoreCopy {
                 break;
             }
         }
-        // A tuple may have been written under a new model.
-        if !changes.is_empty() && source.latest_model(&self.moved.id).await? != self.latest {
+        // A new model is not among the changes. Tuples may have been written under it.
+        if source.latest_model(&self.moved.id).await? != self.latest {
             self.copy_models(source, destination, ids).await?;
         }
         let count = changes.len();

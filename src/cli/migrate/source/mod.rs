@@ -64,7 +64,7 @@ impl Source {
                 let token = answer.read_at.unwrap_or_default().token;
                 Ok(Some(Head { schema: answer.schema_text.into(), token, asked }))
             }
-            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) if error.is_not_found() && !lacks_store(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -207,16 +207,22 @@ impl SourceArgs {
 
 // Explains errors of the source. They come from another product, so the usual hints about Quorate would mislead.
 
+fn lacks_store(error: &CallError) -> bool {
+    error.reason().as_deref() == Some("UNKNOWN_STORE")
+}
+
 /// Explains `error`, which a call to the source at `endpoint` returned.
 pub(crate) fn problem(endpoint: &str, error: CallError) -> Failure {
     let reached_no_server = error.reached_no_server();
     let code = error.code();
+    let lacks_store = lacks_store(&error);
     let failure = Failure::from(error).at(format_args!("the source at {endpoint}"));
     match (reached_no_server, code) {
         (true, _) => failure.hint(
             "is it running, and is this its gRPC address? with TLS write --from https://HOST:PORT, and --from-ca for an \
              authority of your own",
         ),
+        _ if lacks_store => failure.hint("check --from-store; if that store was deleted, its copy still grants access: delete that, too"),
         (_, Code::Unauthenticated | Code::PermissionDenied) => {
             failure.hint("give the source's preshared key with --from-key or QUORATE_FROM_KEY")
         }

@@ -36,7 +36,7 @@ Examples:
   quorate migrate verify --from 127.0.0.1:50051 --checks 20000 --json
 
 Run this while `from-spicedb --follow` is running, or after it has caught up. The exit code is 0 if both sides have the \
-same relationships and suspensions and give the same answers, otherwise 1. Differences are checked again for the time of \
+same relationships and suspensions and give the same answers; otherwise, and during a rollout of a schema, it is 1. Differences are checked again for the time of \
 --settle, since changes may still be arriving.";
 
 /// The maximum number of differences that are printed.
@@ -77,13 +77,20 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
         .ok_or_else(|| Failure::new("the cluster has no schema: nothing was migrated to it"))?;
     let same_schema = head.schema == here.schema || same_meaning(&head.schema, &here.schema);
     let has_quorate = [&head, &here].iter().any(|side| Zookie::decode(&side.token).is_ok());
-    let restrictions = if has_quorate { restriction_differences(&sides, &args).await? } else { Vec::new() };
+    let target = Some(sides.here.connection());
+    let mut copy =
+        RestrictionCopy::new(source.connection(), target, Language::Spicedb, args.patience, args.restrictions);
+    let restrictions = if has_quorate { restriction_differences(&mut copy, args.settle).await? } else { Vec::new() };
     let mut sample = Sample::new(args.checks as usize);
     let there = read(&sides, true, &head, args.patience, Some(&mut sample)).await?;
     // Read this side second, so that fewer changes are still on their way to it.
     let here = read(&sides, false, &here, args.patience, None).await?;
     let differences = Differences::find(&sides, &there, &here, args.patience).await?;
     let answers = Answers::compare(&sides, &head.schema, sample).await?;
+    if has_quorate {
+        // One may have begun meanwhile.
+        copy.refuse_rollouts().await?;
+    }
     report(connection.json, same_schema, &there, &here, &differences, &answers, &restrictions)?;
     if same_schema && differences.is_empty() && answers.differ.is_empty() && restrictions.is_empty() {
         return Ok(Exit::Done);
@@ -95,14 +102,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
 }
 
 /// How the suspensions and floors of the sides differ, once changes had time to arrive.
-async fn restriction_differences(sides: &Sides<'_>, args: &VerifyArgs) -> Result<Vec<String>, Failure> {
-    let here = Some(sides.here.connection());
-    let mut copy =
-        RestrictionCopy::new(sides.source.connection(), here, Language::Spicedb, args.patience, args.restrictions);
+async fn restriction_differences(copy: &mut RestrictionCopy, settle: Duration) -> Result<Vec<String>, Failure> {
+    copy.refuse_rollouts().await?;
     let began = Instant::now();
     loop {
         let differences = copy.differences().await?;
-        if differences.is_empty() || began.elapsed() >= sides.settle {
+        if differences.is_empty() || began.elapsed() >= settle {
             return Ok(differences);
         }
         tokio::time::sleep(RECHECK_PAUSE).await;
