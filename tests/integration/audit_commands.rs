@@ -218,6 +218,14 @@ async fn a_forged_trail_differs_from_other_trails_and_from_the_cluster() {
     let hidden = forged_trail(folder.path(), "hidden", &trail.replace(eve, &gap));
     assert_eq!(first_fault(&with_cluster(&hidden).await).as_deref(), Some("false_gap"));
     let foreign = as_text(TrailLine { lineage: "1".repeat(16), ..change });
+    let late = forged_trail(folder.path(), "late", &trail[trail.find(eve).unwrap()..]);
+    assert_eq!(first_fault(&with_cluster(&late).await).as_deref(), Some("cut_beginning"));
+    let (older, newer) = trail.split_at(trail.find(eve).unwrap());
+    fs::create_dir(folder.path().join("months")).unwrap();
+    fs::write(format!("{home}/months/changes-1.log"), older).unwrap();
+    fs::write(format!("{home}/months/changes-2.log"), newer).unwrap();
+    let month = with_cluster(&format!("{home}/months/changes-2.log")).await;
+    assert!(has_note(&month, "late_start") && !month.out.contains("cut_beginning"), "{month:?}");
     for (note, content) in [
         ("late_start", trail[trail.find(eve).unwrap()..].to_owned()),
         ("new_lineage", trail.replace(eve, &format!("{foreign}\n{eve}"))),
@@ -259,7 +267,8 @@ async fn a_restore_hides_no_forgery() {
     let trail = trail_with(&folder.path().join("trail0"), "user:tom").await;
     let found = audit(&format!("search {home}/trail0 --subject user:kim")).await;
     assert!(found.out.contains("delete ") && found.err.contains("were lost then"), "{found:?}");
-    assert_eq!(audit(&format!("search {home}/trail0 --subject user:bob")).await.err, "");
+    let later = audit(&format!("search {home}/trail0 --subject user:bob")).await;
+    assert!(later.err.lines().count() == 1 && later.err.contains("has a gap"), "{later:?}");
     let above = audit(&format!("search {home}")).await;
     assert!(above.err.contains("trail0 was not read"), "{above:?}");
 
@@ -274,6 +283,103 @@ async fn a_restore_hides_no_forgery() {
         let forged = forged_trail(folder.path(), name, &content);
         let ran = run_at(&cluster, 0, &["audit", "verify", "--json", "--cluster", &forged]).await;
         assert_eq!(first_fault(&ran).as_deref(), expected, "{name}: {ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_time_between_a_backup_and_its_restore_is_a_gap() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path().display();
+    let mut cluster = cluster(1, folder.path()).await;
+    let before = jiff::Timestamp::now();
+    done(&cluster, "relationship touch document:5#viewer@user:ann").await;
+    done(&cluster, &format!("backup create --to {home}/backups")).await;
+    let from = jiff::Timestamp::now();
+    done(&cluster, "relationship touch document:5#viewer@user:eve").await;
+    let until = jiff::Timestamp::now();
+    cluster.nodes[0].stop().await;
+    let data = text(&cluster.nodes[0].data);
+    fs::remove_dir_all(&data).unwrap();
+    fs::remove_dir_all(folder.path().join("trail0")).unwrap();
+    let restored = run(&["restore", "--from", &format!("{home}/backups"), "--data-dir", &data], SETTLE_LIMIT).await;
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    cluster.nodes[0].start().await;
+    cluster.leader().await;
+    let after = jiff::Timestamp::now();
+    done(&cluster, "relationship touch document:5#viewer@user:bob").await;
+    trail_with(&folder.path().join("trail0"), "user:bob").await;
+    for (query, has_gap) in [
+        ("--subject user:eve".to_owned(), true),
+        (format!("--since {from} --until {until}"), true),
+        (format!("--until {before}"), false),
+        (format!("--since {after}"), false),
+    ] {
+        let ran = audit(&format!("search {home}/trail0 {query}")).await;
+        assert_eq!(ran.err.contains("up to the restore"), has_gap, "{query}: {ran:?}");
+    }
+    let verified = done(&cluster, &format!("audit verify {home}/trail0 --cluster --json")).await;
+    assert!(has_note(&verified, "gap"), "{verified:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trail_below_the_given_folder_is_verified() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path().display();
+    let mut cluster = cluster(1, folder.path()).await;
+    for who in ["eve", "tom"] {
+        done(&cluster, &format!("relationship touch document:5#viewer@user:{who}")).await;
+    }
+    let trail = trail_with(&folder.path().join("trail0"), "user:tom").await;
+    cluster.nodes[0].stop().await;
+    fs::create_dir_all(format!("{home}/log0/node/changes")).unwrap();
+    fs::create_dir(format!("{home}/log0/older")).unwrap();
+    fs::write(format!("{home}/log0/older/audit.log"), "").unwrap();
+    for (content, expected) in [(trail.clone(), None), (without(&trail, "user:eve"), Some("missing"))] {
+        fs::write(format!("{home}/log0/node/changes/changes-000000000001.log"), content).unwrap();
+        for given in ["log0", "log0/node"] {
+            let ran = audit(&format!("verify {home}/{given} --json")).await;
+            assert_eq!(
+                (first_fault(&ran).as_deref(), has_note(&ran, "not_read")),
+                (expected, given == "log0"),
+                "{ran:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_for_an_address_shows_its_grant_and_whatever_ended_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path().display();
+    let cluster = &cluster(1, folder.path()).await;
+    fs::write(folder.path().join("next.zed"), format!("{SCHEMA}\ndefinition robot {{}}")).unwrap();
+    done(cluster, "store create acme").await;
+    done(cluster, &format!("schema write {home}/schema.zed --store acme")).await;
+    done(cluster, "relationship touch document:5#viewer@user:tom=40example=2Ecom --store acme").await;
+    let granted = jiff::Timestamp::now();
+    let end = (granted + std::time::Duration::from_secs(86_400)).strftime("%FT%T").to_string();
+    done(cluster, &format!("subject suspend user:tom=40example=2Ecom --store acme --reason stolen --until {end}Z"))
+        .await;
+    for store in ["default", "acme"] {
+        done(cluster, &format!("schema write {home}/next.zed --store {store}")).await;
+    }
+    done(cluster, "store delete acme").await;
+    trail_with(&folder.path().join("trail0"), r#""action":"delete""#).await;
+    let until = format!(" until {end}");
+    for (files, expected) in [
+        ("trail0", ["touch document:5", &until, r#""action":"write""#, r#""action":"delete""#]),
+        ("log0", ["touch document:5", &until, "Schema {", "DeleteStore"]),
+    ] {
+        for (since, skipped) in [(String::new(), 0), (format!(" --since {granted}"), 1)] {
+            let ran =
+                audit(&format!("search {home}/{files} --kind change --subject user:tom@example.com{since}")).await;
+            let rows: Vec<&str> = ran.out.lines().skip(1).collect();
+            let expected = &expected[skipped..];
+            assert!(
+                rows.len() == expected.len() && rows.iter().zip(expected).all(|(row, it)| row.contains(it)),
+                "{ran:?}"
+            );
+        }
     }
 }
 

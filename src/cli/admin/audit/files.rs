@@ -1,6 +1,7 @@
 //! The files that a command is given, read once for both their lines and their hash chains.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,12 @@ use super::log_file;
 
 /// How often files are read at most, if they are rotated each time.
 const MAX_READINGS: usize = 3;
+/// The folders that are looked through for trails.
+const MAX_FOLDERS: usize = 10_000;
+
+fn entries(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    folder.read_dir()?.map(|entry| Ok(entry?.path())).collect()
+}
 
 /// The files, and those directly in the folders, each once and in the order of their names.
 pub(super) fn list(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
@@ -22,9 +29,8 @@ pub(super) fn list(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
             found.push(path.clone());
             continue;
         }
-        let entries = path.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-        let entries: BTreeSet<PathBuf> =
-            entries.map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+        let entries =
+            entries(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
         let before = found.len();
         found.extend(entries.into_iter().filter(|entry| !entry.is_dir()));
         if found.len() == before {
@@ -43,17 +49,80 @@ pub(super) fn is_of_trail(path: &Path) -> bool {
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
-/// Names the trails in folders below the given ones. Whoever names the folder of all logs takes them for read.
-pub(super) fn note_unread_trails(given: &[PathBuf]) {
-    let entries = |folder: &Path| folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let named: BTreeSet<PathBuf> = given.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let is_named = |path: &Path| path.canonicalize().is_ok_and(|path| named.contains(&path));
-    for folder in given.iter().flat_map(|path| entries(path)).filter(|folder| !is_named(folder)) {
-        let files: Vec<PathBuf> = entries(&folder).filter(|path| is_of_trail(path)).collect();
-        if !files.is_empty() && !files.iter().any(|path| is_named(path)) {
-            note(format_args!("the trail in {} was not read; name that folder, too", folder.display()));
+/// Whether it is a file of a trail, or was one before somebody compressed it.
+fn may_be_of_trail(path: &Path) -> bool {
+    is_of_trail(path) || is_of_trail(&path.with_extension(""))
+}
+
+/// What lies below the given folders and was not named. Whoever names the folder of all logs takes it for read.
+#[derive(Debug, Default)]
+pub(super) struct FoldersBelow {
+    /// Those with a trail.
+    pub(super) trails: Vec<PathBuf>,
+    /// Those with other files.
+    pub(super) others: Vec<PathBuf>,
+    /// For each that may have a trail and could not be looked through, why.
+    pub(super) unread: Vec<String>,
+}
+
+impl FoldersBelow {
+    pub(super) fn find(given: &[PathBuf]) -> Self {
+        let named: BTreeSet<PathBuf> = given.iter().filter_map(|path| path.canonicalize().ok()).collect();
+        let is_named = |path: &PathBuf| path.canonicalize().is_ok_and(|path| named.contains(&path));
+        // Links may lead to a folder twice, or in a circle.
+        let mut seen = BTreeSet::new();
+        let mut below = Self::default();
+        let mut folders: VecDeque<PathBuf> = given.iter().filter(|path| path.is_dir()).cloned().collect();
+        while let Some(folder) = folders.pop_front() {
+            if !seen.insert(folder.canonicalize().unwrap_or_else(|_| folder.clone())) {
+                continue;
+            }
+            if seen.len() > MAX_FOLDERS {
+                below.unread.push(format!("there are more than {MAX_FOLDERS} folders below; name those with trails"));
+                break;
+            }
+            let (further, files): (Vec<PathBuf>, Vec<PathBuf>) = match entries(&folder) {
+                Ok(entries) => entries.into_iter().partition(|entry| entry.is_dir()),
+                Err(error) => {
+                    below.unread.push(format!("cannot read {}, which may have a trail: {error}", folder.display()));
+                    continue;
+                }
+            };
+            // The root of a file system has this one, and only root can read it.
+            folders.extend(further.into_iter().filter(|folder| !folder.ends_with("lost+found")));
+            if !files.is_empty() && !is_named(&folder) && !files.iter().any(is_named) {
+                let has_trail = files.iter().any(|path| may_be_of_trail(path));
+                if has_trail { below.trails.push(folder) } else { below.others.push(folder) }
+            }
         }
+        below
     }
+
+    /// What was given, and the trails below it. A folder without files of its own only leads to those.
+    pub(super) fn with_trails(&self, given: &[PathBuf]) -> Vec<PathBuf> {
+        let has_only_folders = |path: &&PathBuf| entries(path).is_ok_and(|all| all.iter().all(|entry| entry.is_dir()));
+        let leads_to_trail = |path: &&PathBuf| self.trails.iter().any(|trail| trail.starts_with(path));
+        given
+            .iter()
+            .filter(|path| !(leads_to_trail(path) && has_only_folders(path)))
+            .chain(&self.trails)
+            .cloned()
+            .collect()
+    }
+}
+
+/// Names the trails in folders below the given ones.
+pub(super) fn note_unread_trails(given: &[PathBuf]) {
+    for folder in FoldersBelow::find(given).trails {
+        note(format_args!("the trail in {} was not read; name that folder, too", folder.display()));
+    }
+}
+
+/// Whether a folder has a file of a trail that is older than those of it in `files`.
+pub(super) fn has_older_trail_file(files: &[PathBuf], folder: &str) -> bool {
+    let given: BTreeSet<PathBuf> = files.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let oldest = entries(Path::new(folder)).unwrap_or_default().into_iter().find(|path| may_be_of_trail(path));
+    oldest.is_some_and(|oldest| oldest.canonicalize().is_ok_and(|oldest| !given.contains(&oldest)))
 }
 
 /// Gives `read` the [`list`] of files; again if a running process has rotated them meanwhile, since lines then seem to be missing
@@ -144,6 +213,28 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn trails_are_found_at_any_depth_and_once() {
+        let home = tempfile::tempdir().unwrap();
+        let at = |name: &str| home.path().join(name);
+        for file in ["a/changes/changes-1.log", "a/changes/changes-9.log", "b/changes-1.log.gz", "c/audit.log"] {
+            fs::create_dir_all(at(file).parent().unwrap()).unwrap();
+            fs::write(at(file), "").unwrap();
+        }
+        std::os::unix::fs::symlink(home.path(), at("a/circle")).unwrap();
+        let given = [home.path().to_owned()];
+        let below = FoldersBelow::find(&given);
+        assert_eq!((below.with_trails(&given), below.others), (vec![at("b"), at("a/changes")], vec![at("c")]));
+
+        let (oldest, newest) = (at("a/changes/changes-1.log"), at("a/changes/changes-9.log"));
+        assert!(
+            FoldersBelow::find(&[at("a/changes/.."), at("b"), newest.clone()]).trails.is_empty(),
+            "they were named"
+        );
+        let has_older = |file| has_older_trail_file(&[file], at("a/changes").to_str().unwrap());
+        assert_eq!([has_older(oldest), has_older(newest)], [false, true]);
+    }
 
     #[test]
     fn files_that_were_rotated_meanwhile_are_read_again() {

@@ -1,13 +1,29 @@
 //! What a search asks for. A line consists of facts: checks with their answers, changed relationships, filters.
 //! Conditions on resource, permission, subject and answer must hold for the same fact.
 
+use std::borrow::Cow;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use quorate_audit::{
-    AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup, RequestSummary,
-    StoredCall, TRAIL_KIND, TrailLine,
+    AdminRequest, AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup,
+    RequestSummary, StoredCall, TRAIL_KIND, TrailEvent, TrailLine,
 };
 use quorate_cli_common::duration::parse_duration;
+use quorate_core::caveat::ValueType;
+use quorate_core::model::{escape_id, unescape_id};
+
+/// The calls that change which schema decides, and the actions that the trail has for them.
+const SCHEMA_METHODS: [&str; 7] = [
+    "WriteSchema",
+    "ReplaceSchema",
+    "WriteAuthorizationModel",
+    "StartRollout",
+    "StepRollout",
+    "FinishRollout",
+    "StopRollout",
+];
+const SCHEMA_ACTIONS: [&str; 5] = ["write", "start_rollout", "step_rollout", "finish_rollout", "stop_rollout"];
 
 /// The conditions of a search. All must hold.
 #[derive(Debug, Default, clap::Args)]
@@ -84,10 +100,49 @@ fn parts(text: &str) -> [&str; 3] {
     [resource, permission, subject]
 }
 
-/// Whether `found` is what was asked for, or belongs to it: an object to its type, a userset to its object.
+/// Whether `found` is what was asked for, or belongs to it: an object to its type, a userset to its object. Either may have
+/// its id escaped.
 fn is_within(found: &str, wanted: &str) -> bool {
     let next: &[char] = if wanted.contains(':') { &['#', '['] } else { &[':', '#'] };
-    found.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(next))
+    let begins = |found: &str, wanted: &str| {
+        found.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(next))
+    };
+    begins(found, wanted) || begins(&unescaped(found), &unescaped(wanted))
+}
+
+/// An object, and whatever follows it, with the text that its id stands for.
+fn unescaped(name: &str) -> Cow<'_, str> {
+    let unescape = || {
+        let (object_type, rest) = name.split_once(':').filter(|(_, rest)| rest.contains('='))?;
+        let (id, rest) = rest.split_at(rest.find(['#', '[']).unwrap_or(rest.len()));
+        Some(format!("{object_type}:{}{rest}", unescape_id(id)?))
+    };
+    unescape().map_or(Cow::Borrowed(name), Cow::Owned)
+}
+
+/// An id as it was given, escaped, and unescaped.
+fn spellings(id: &str) -> [String; 3] {
+    let mut escaped = String::new();
+    escape_id(id, &mut escaped);
+    [id.to_owned(), escaped, unescape_id(id).unwrap_or_else(|| id.to_owned())]
+}
+
+/// Whether a subject is the value of an attribute.
+fn is_value(subject: &str) -> bool {
+    subject.split_once(':').is_some_and(|(of, _)| ValueType::of_name(of).is_some())
+}
+
+/// Whether the call or the change of a line has changed which schema decides.
+pub(super) fn changes_schema(call: &StoredCall) -> bool {
+    let is_in_trail = call.event.as_deref() == Some("schema")
+        && SCHEMA_ACTIONS.iter().any(|it| call.json["details"]["action"] == *it);
+    let method = call.method.rsplit('/').next().unwrap_or_default();
+    is_in_trail || (SCHEMA_METHODS.contains(&method) && call.outcome.as_deref() != Some("refused"))
+}
+
+/// What follows the subject of a suspension to say when it ends.
+fn end_text(until: Option<&str>) -> String {
+    until.map(|until| format!(" until {until}")).unwrap_or_default()
 }
 
 impl Query {
@@ -106,12 +161,27 @@ impl Query {
         // JSON writes other characters in several ways.
         let is_plain = |wanted: &str| wanted.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\/".contains(&byte));
         let has = |wanted: &Option<String>| wanted.as_deref().is_none_or(|it| !is_plain(it) || text.contains(it));
-        let is_open = || {
-            ["\"delete\"", "\"read\":", "\"export\"", "\"subjects\"", "left_out", "left out"]
-                .iter()
-                .any(|it| text.contains(it))
+        // All spellings of an id begin alike.
+        let names = |wanted: &Option<String>| {
+            let is_other = |c: char| !c.is_ascii_alphanumeric() && !":_|-+".contains(c);
+            wanted
+                .as_deref()
+                .and_then(|name| name.split(is_other).next())
+                .is_none_or(|beginning| text.contains(beginning))
         };
-        has(&self.request_id) && has(&self.actor) && ((has(&self.resource) && has(&self.subject)) || is_open())
+        let is_about_all = || text.contains(":*") || text.split('@').skip(1).any(is_value);
+        let is_named = || match (names(&self.resource), names(&self.subject)) {
+            (true, true) => true,
+            (true, false) => self.resource.is_some() && is_about_all(),
+            (false, true) => self.subject.is_some() && is_about_all(),
+            (false, false) => false,
+        };
+        let is_open = || {
+            let filters = ["\"delete\"", "\"read\":", "\"export\"", "\"subjects\"", "left_out", "left out"];
+            let of_stores = ["\"schema\"", "Rollout\"", "DeleteStore\""];
+            filters.iter().chain(&of_stores).any(|it| text.contains(it))
+        };
+        has(&self.request_id) && has(&self.actor) && (is_named() || is_open())
     }
 
     /// Whether the call of a line is wanted, whatever its store is.
@@ -146,9 +216,31 @@ impl Query {
             && self.matches_subject(subject)
     }
 
+    /// Whether a change of a relationship is wanted. What a subject may do also changes with its attributes, and with the
+    /// attributes and wildcards of the resource.
+    fn matches_update(&self, update: &str) -> bool {
+        let [resource, permission, subject] = parts(relationship_of(update));
+        let is_wanted = |wanted: &Option<String>| wanted.as_deref().is_some_and(|wanted| is_within(resource, wanted));
+        let concerns = |wanted: &str| match subject.split_once(':') {
+            _ if is_value(subject) => is_wanted(&self.subject) || is_wanted(&self.resource),
+            Some((of, _)) => {
+                is_within(subject, &format!("{of}:*"))
+                    && is_within(wanted, of)
+                    && is_wanted(&self.resource)
+                    && self.permission.as_deref().is_none_or(|wanted| permission == wanted)
+            }
+            None => false,
+        };
+        self.matches_relationship(relationship_of(update))
+            || self.subject.as_deref().is_some_and(|wanted| !is_value(wanted) && concerns(wanted))
+    }
+
     /// Whether a filter can select a relationship that is wanted.
     fn matches_filter(&self, filter: &FilterSummary) -> bool {
         let fits = |field: Option<&str>, wanted: Option<&str>| field.zip(wanted).is_none_or(|(a, b)| a == b);
+        let fits_id = |field: Option<&str>, wanted: Option<&str>| {
+            field.zip(wanted).is_none_or(|(field, wanted)| spellings(wanted).iter().any(|id| id == field))
+        };
         fn object(wanted: Option<&str>) -> (Option<&str>, Option<&str>) {
             let object = wanted.and_then(|wanted| wanted.split('#').next());
             object.and_then(|object| object.split_once(':')).map_or((object, None), |(of, id)| (Some(of), Some(id)))
@@ -156,38 +248,54 @@ impl Query {
         let (resource_type, resource_id) = object(self.resource.as_deref());
         let (subject_type, subject_id) = object(self.subject.as_deref());
         fits(filter.resource_type.as_deref(), resource_type)
-            && fits(filter.resource_id.as_deref(), resource_id)
-            && filter.resource_id_prefix.as_deref().zip(resource_id).is_none_or(|(prefix, id)| id.starts_with(prefix))
+            && fits_id(filter.resource_id.as_deref(), resource_id)
+            && filter
+                .resource_id_prefix
+                .as_deref()
+                .zip(resource_id)
+                .is_none_or(|(prefix, id)| spellings(id).iter().any(|id| id.starts_with(prefix)))
             && fits(filter.relation.as_deref(), self.permission.as_deref())
             && filter.subject.as_ref().is_none_or(|subject| {
-                fits(Some(&subject.subject_type), subject_type) && fits(subject.subject_id.as_deref(), subject_id)
+                fits(Some(&subject.subject_type), subject_type) && fits_id(subject.subject_id.as_deref(), subject_id)
             })
     }
 
-    /// Whether a line without checks, relationships and filters is wanted. One of a shape that this version does not
-    /// know is wanted if the names occur anywhere in it.
+    /// Whether a line without checks, relationships and filters is wanted. The deletion of a store and a change of its schema
+    /// concern all that it has. A line of a shape that this version does not know is wanted if the names occur anywhere in it.
     fn matches_other(&self, call: &StoredCall) -> bool {
         let mut names = [&self.resource, &self.permission, &self.subject].into_iter().flatten();
-        names.all(|name| call.has_unknown_parts() && call.json.to_string().contains(name.as_str()))
+        let deletes_store = matches!(call.what, Some(RequestSummary::Admin(AdminRequest::DeleteStore { .. })));
+        deletes_store
+            || changes_schema(call)
+            || names.all(|name| call.has_unknown_parts() && call.json.to_string().contains(name.as_str()))
     }
 
     /// The facts of a line of the trail that are wanted.
-    fn trail_facts(&self, line: &TrailLine) -> Vec<Fact> {
+    fn trail_facts(&self, call: &StoredCall, line: &TrailLine) -> Vec<Fact> {
         let reason = line.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let updates = line.relationships.iter().filter(|update| self.matches_relationship(relationship_of(update)));
+        let updates = line.relationships.iter().filter(|update| self.matches_update(update));
+        let end = end_text(line.details.get("until").and_then(|until| until.as_str()));
         let subjects = line.subjects.iter().filter(|subject| self.matches_subject(subject));
-        let mut texts: Vec<String> = updates.chain(subjects).cloned().collect();
-        if line.relationships.is_empty() && line.subjects.is_empty() && !self.selects_facts() {
+        let mut texts: Vec<String> =
+            updates.cloned().chain(subjects.map(|subject| format!("{subject}{end}"))).collect();
+        let deletes_store = line.event == TrailEvent::Store && call.json["details"]["action"] == "delete";
+        let is_wanted = !self.selects_facts() || deletes_store || changes_schema(call);
+        if line.relationships.is_empty() && line.subjects.is_empty() && is_wanted {
             texts.push(serde_json::to_string(&line.details).unwrap_or_default());
         }
         let texts = texts.into_iter().filter(|_| self.matches_answer(None));
         texts.map(|text| Fact { text: text + &reason, answer: None }).collect()
     }
 
+    /// Whether a line has written a relationship that is wanted.
+    pub(super) fn finds_grant(&self, call: &StoredCall) -> bool {
+        self.facts(call).iter().any(|fact| matches!(fact.text.split_once(' '), Some(("touch" | "create", _))))
+    }
+
     /// The facts of a line that are wanted. A line that is about something else has one.
     pub(super) fn facts(&self, call: &StoredCall) -> Vec<Fact> {
         if let Some(line) = trail_line(call) {
-            return self.trail_facts(&line);
+            return self.trail_facts(call, &line);
         }
         let method = call.method.rsplit('/').next().unwrap_or_default();
         let what = &call.json["what"];
@@ -206,9 +314,8 @@ impl Query {
             let request = request.as_ref().map(|request| format!(" ({request})")).unwrap_or_default();
             fact(self.matches_relationship(check), format!("{check}{request}"), answer)
         };
-        let update_fact = |update: &str, cause: &str| {
-            fact(self.matches_relationship(relationship_of(update)), format!("{update}{cause}"), None)
-        };
+        let update_fact =
+            |update: &str, cause: &str| fact(self.matches_update(update), format!("{update}{cause}"), None);
         let filter_fact = |name: &str, filter: Option<&FilterSummary>| {
             fact(filter.is_none_or(|filter| self.matches_filter(filter)), format!("{name} {}", what[name]), None)
         };
@@ -245,9 +352,12 @@ impl Query {
             // A suspension concerns every resource and permission.
             Some(RequestSummary::Suspension { subjects, terms, .. }) => {
                 let reason = terms.as_ref().map(|terms| format!(": {}", terms.reason)).unwrap_or_default();
+                let end = end_text(terms.as_ref().and_then(|terms| terms.until.as_deref()));
                 subjects
                     .iter()
-                    .map(|subject| fact(self.matches_subject(subject), format!("{method} {subject}{reason}"), None))
+                    .map(|subject| {
+                        fact(self.matches_subject(subject), format!("{method} {subject}{end}{reason}"), None)
+                    })
                     .collect()
             }
             Some(
@@ -359,6 +469,42 @@ mod tests {
     }
 
     #[test]
+    fn an_id_is_found_in_either_spelling() {
+        let spellings = ["tom@example.com", "tom=40example=2Ecom"];
+        for (wanted, stored) in spellings.into_iter().flat_map(|wanted| spellings.map(|stored| (wanted, stored))) {
+            let (name, query) = (format!("user:{stored}"), about("", &format!("user:{wanted}")));
+            for what in [
+                json!({ "relationships": [format!("touch payment:5#approver@{name}[small]")] }),
+                json!({ "check": format!("payment:5#approve@{name}") }),
+                json!({ "subjects": [name] }),
+                json!({ "delete": { "subject": { "subject_type": "user", "subject_id": stored } } }),
+            ] {
+                let line = json!({ "what": what });
+                assert_eq!(found(&query, &line).len(), 1, "{wanted} in {line}");
+                assert_eq!(found(&about("", "user:tom@example.co"), &line), [""; 0], "{line}");
+            }
+            let line = json!({ "kind": "trail", "relationships": [format!("touch {name}#manager@user:ann")] });
+            assert_eq!(found(&about(&format!("user:{wanted}"), ""), &line).len(), 1, "{wanted} in {line}");
+        }
+    }
+
+    #[test]
+    fn what_ends_a_grant_without_naming_it_is_found() {
+        for (update, of_person, of_both) in [
+            ("touch user:tom#blocked@bool:true", 1, 1),
+            ("touch user:ann#blocked@bool:true", 0, 0),
+            ("touch payment:5#frozen@bool:true", 0, 1),
+            ("delete payment:5#approver@user:*[small]", 0, 1),
+            ("delete payment:5#approver@robot:*", 0, 0),
+            ("delete payment:6#approver@user:*", 0, 0),
+        ] {
+            let line = json!({ "kind": "trail", "relationships": [update] });
+            let counts = ["", "payment:5"].map(|resource| found(&about(resource, "user:tom"), &line).len());
+            assert_eq!(counts, [of_person, of_both], "{update}");
+        }
+    }
+
+    #[test]
     fn lookups_exports_and_what_an_undo_changed_are_found() {
         let payment = about("payment:5", "");
         let updates = json!({ "count": 1, "updates": ["touch payment:5#approver@user:tom"] });
@@ -376,7 +522,7 @@ mod tests {
             assert_eq!(found(&query, &merge), [r#"Merge {"merge":["payment:5","payment:6"]}"#]);
         }
         assert_eq!(found(&about("payment:5", "user:tom"), &merge), [""; 0]);
-        let known = json!({ "what": { "store": "payment" } });
+        let known = json!({ "what": { "name": "payment", "language": "openfga" } });
         assert_eq!(found(&about("payment", ""), &known), [""; 0]);
     }
 

@@ -4,7 +4,7 @@
 //! chain, gaps, and lines that are damaged, cut, or of a later version.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::hash::BuildHasher as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use serde_json::Value;
 
 use super::files::{self, FileReport};
 use super::line_store::LineStore;
-use super::query::{Query, trail_line};
-use super::trails::is_founding;
+use super::query::{Query, changes_schema, trail_line};
+use super::trails::{LostTime, is_founding};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -35,8 +35,10 @@ Examples:
 Files may be compressed with gzip or zstd. `relationship undo` takes the zookie of a change. Notes on standard error say \
 where lines are missing. The exit code is 1 if a file cannot be read to its end.";
 
-/// The gaps of trails that are named, and their restores and recoveries.
+/// The gaps of trails that are named.
 const MAX_GAPS: usize = 5;
+/// The newest restores and recoveries that are considered.
+const MAX_FOUNDINGS: usize = 100;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -49,6 +51,15 @@ pub(super) struct SearchArgs {
     /// Print only the newest lines, up to this many
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
+}
+
+/// A restore or a recovery.
+struct Founding {
+    /// The last index that it has kept.
+    index: u64,
+    /// What the trail that lacks the least does not know, and where that says so.
+    lost: LostTime,
+    place: LinePlace,
 }
 
 /// The lines that match so far, and what may hide others.
@@ -66,8 +77,14 @@ struct Matches {
     /// The first gaps of trails that may reach into the time, and the number of all.
     trail_gaps: Vec<String>,
     trail_gap_count: u64,
-    /// The newest restores and recoveries by their times, each with the last index that it has kept.
-    foundings: BTreeMap<Timestamp, u64>,
+    /// The newest restores and recoveries by their times.
+    foundings: BTreeMap<Timestamp, Founding>,
+    /// The last line of a trail that was read, with its time, unless it was a gap.
+    last_change: Option<(LinePlace, Timestamp)>,
+    /// For each store, when a wanted relationship was first written, also before `--since`.
+    first_grants: HashMap<String, Timestamp>,
+    /// The newest changes of schemas, each with its time and its store. They match only after such a write.
+    schema_changes: BinaryHeap<Reverse<(Timestamp, String, String)>>,
     /// The time of the oldest change that matches.
     oldest_change: Option<Timestamp>,
     /// Lines that list only some of their checks or relationships.
@@ -95,10 +112,11 @@ impl Matches {
         let is_break = text.contains("\"gap\"") || text.contains("\"from_lineage\"");
         let trail_line = is_break.then(|| TrailLine::parse(text)).flatten();
         if let Some(founding) = trail_line.as_ref().filter(|line| is_founding(line)) {
-            self.foundings.insert(time, founding.index);
-            if self.foundings.len() > MAX_GAPS {
-                self.foundings.pop_first();
-            }
+            self.add_founding(place, founding);
+        }
+        if text.contains(r#""kind":"trail""#) {
+            let is_gap = trail_line.as_ref().is_some_and(|line| line.event == TrailEvent::Gap);
+            self.last_change = (!is_gap).then(|| (place.clone(), time));
         }
         if let Some(gap) = trail_line.filter(|line| line.event == TrailEvent::Gap) {
             // A gap has the time at which it was noticed. Its changes may be of any earlier one.
@@ -113,7 +131,8 @@ impl Matches {
             }
             return Some(());
         }
-        if !query.covers(time) || (!head.is_gap() && !query.may_match(text)) {
+        let may_grant = query.selects_facts() && (text.contains("\"touch ") || text.contains("\"create "));
+        if !(query.covers(time) || may_grant) || (!head.is_gap() && !query.may_match(text)) {
             return Some(());
         }
         match StoredLine::parse(text)? {
@@ -123,20 +142,55 @@ impl Matches {
                 self.was_killed |= gap.killed;
             }
             StoredLine::Call(call) => {
-                if !self.add_call(query, &call) {
+                if may_grant && query.finds_grant(&call) {
+                    let first = self.first_grants.entry(LineStore::of(&call).into_cell()).or_insert(time);
+                    *first = time.min(*first);
+                }
+                if !query.covers(time) || !self.add_call(query, &call) {
                     return Some(());
                 }
-                self.count += 1;
+                if query.selects_facts() && changes_schema(&call) {
+                    self.schema_changes.push(Reverse((time, LineStore::of(&call).into_cell(), text.to_owned())));
+                    if self.schema_changes.len() > args.limit as usize {
+                        self.schema_changes.pop();
+                    }
+                    return Some(());
+                }
                 if matches!(call.kind.as_deref(), Some("change" | TRAIL_KIND)) {
                     self.oldest_change = Some(self.oldest_change.map_or(time, |oldest| oldest.min(time)));
                 }
-                self.lines.push(Reverse((time, self.count, text.to_owned())));
-                if self.count > u64::from(args.limit) {
-                    self.lines.pop();
-                }
+                self.keep(args.limit, time, text.to_owned());
             }
         }
         Some(())
+    }
+
+    fn keep(&mut self, limit: u32, time: Timestamp, text: String) {
+        self.count += 1;
+        self.lines.push(Reverse((time, self.count, text)));
+        if self.count > u64::from(limit) {
+            self.lines.pop();
+        }
+    }
+
+    /// Keeps the changes of schemas that may have ended a wanted grant. Files can come in any order, so that is known last.
+    fn keep_schema_changes(&mut self, limit: u32) {
+        for Reverse((time, store, text)) in std::mem::take(&mut self.schema_changes) {
+            if self.first_grants.get(&store).is_some_and(|first| *first < time) {
+                self.keep(limit, time, text);
+            }
+        }
+    }
+
+    fn add_founding(&mut self, place: &LinePlace, line: &TrailLine) {
+        let last = self.last_change.as_ref().filter(|(last, _)| files::folder(last) == files::folder(place));
+        let Some(lost) = LostTime::before(line, last.map(|(_, time)| *time)) else { return };
+        if self.foundings.get(&lost.before).is_none_or(|known| known.lost.after < lost.after) {
+            self.foundings.insert(lost.before, Founding { index: line.index, lost, place: place.clone() });
+        }
+        if self.foundings.len() > MAX_FOUNDINGS {
+            self.foundings.pop_first();
+        }
     }
 
     /// Counts what a line may hide, and returns whether it is a further match.
@@ -160,13 +214,13 @@ impl Matches {
         digest.is_none_or(|digest| self.changes.insert(digest))
     }
 
-    fn note_omissions(&self, limit: u32) {
+    fn note_omissions(&self, SearchArgs { query, limit, .. }: &SearchArgs) {
         let lines = |count| counted(count, "line", "lines");
         for (file, count) in &self.foreign {
             let lines = counted(*count, "line that is", "lines that are");
             note(format_args!("{file}: skipped {lines} damaged, or not of an audit log"));
         }
-        if self.count > u64::from(limit) {
+        if self.count > u64::from(*limit) {
             note(format_args!("these are the newest {limit} of {} that match; see --limit", lines(self.count)));
         }
         if self.lost > 0 {
@@ -186,7 +240,11 @@ impl Matches {
                 self.trail_gap_count
             ));
         }
-        for (time, index) in &self.foundings {
+        for (time, Founding { index, lost, place }) in &self.foundings {
+            let ends_earlier = query.until.zip(lost.after).is_some_and(|(until, after)| until <= after);
+            if !ends_earlier && query.since.is_none_or(|since| since < *time) {
+                note(format_args!("{place}: {lost}"));
+            }
             if self.oldest_change.is_some_and(|oldest| oldest < *time) {
                 note(format_args!(
                     "the cluster was restored or recovered at {time}: earlier changes above index {index} were lost then"
@@ -251,6 +309,7 @@ pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {
             *matches.foreign.entry(Arc::clone(&place.file)).or_default() += 1;
         }
     });
+    matches.keep_schema_changes(args.limit);
     let lines =
         std::mem::take(&mut matches.lines).into_sorted_vec().into_iter().rev().map(|Reverse((_, _, text))| text);
     let mut output = Output::new();
@@ -268,7 +327,7 @@ pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {
         note(if chains.lines == 0 { "no line matches: the files are empty" } else { "no line matches" });
     }
     output.flush()?;
-    matches.note_omissions(args.limit);
+    matches.note_omissions(args);
     if let Some(since) = args.query.since {
         matches.note_late_beginnings(since, &chains);
     }

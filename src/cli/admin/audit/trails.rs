@@ -4,9 +4,11 @@
 //! A trail is kept as a digest for each line, under a key that is drawn for this run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::RangeInclusive;
 
+use jiff::Timestamp;
 use quorate_audit::{LinePlace, TrailEvent, TrailLine};
 
 use super::finding::{Finding, Severity};
@@ -41,6 +43,8 @@ pub(super) struct Trail {
     ends: BTreeMap<String, u64>,
     /// The changes up to this index are not known, in any lineage.
     forgotten_through: Option<u64>,
+    /// The line that was added first.
+    first: Option<(TrailLine, LinePlace)>,
     /// The line that was added last.
     last: Option<TrailLine>,
     /// What the trail shows by itself.
@@ -64,6 +68,7 @@ impl Trail {
             gaps: Vec::new(),
             ends: BTreeMap::new(),
             forgotten_through: None,
+            first: None,
             last: None,
             findings: Vec::new(),
         }
@@ -81,6 +86,13 @@ impl Trail {
             return;
         }
         self.findings.extend(new_beginning(self.last.as_ref(), &line, place));
+        self.first.get_or_insert_with(|| (line.clone(), place.clone()));
+        if is_founding(&line) {
+            let after =
+                self.last.as_ref().filter(|last| last.event != TrailEvent::Gap).and_then(|last| last.time.parse().ok());
+            let text = LostTime::before(&line, after).map(|lost| format!("{place}: {lost}"));
+            self.findings.extend(text.map(|text| Finding::at(Severity::Note, "gap", place, text)));
+        }
         if self.lacks_changes_before(&line) {
             let text = format!("{place}: changes are missing before index {}, and no gap states that", line.index);
             self.findings.push(Finding::at(Severity::Fault, "missing_change", place, text));
@@ -237,6 +249,20 @@ impl Trail {
         (!self.lines().any(is_shared)).then(|| Finding::new(Severity::Note, "no_overlap", text))
     }
 
+    /// Says so if the trail begins after `oldest`, the oldest line that the cluster has. A node copies all that it can get.
+    pub(super) fn cut_beginning(&self, oldest: &TrailLine) -> Option<Finding> {
+        let (first, place) = self.first.as_ref()?;
+        let position = Position { index: oldest.index, part: oldest.part };
+        let has_it = self.lineages.get(&oldest.lineage).is_some_and(|lines| lines.contains_key(&position));
+        let begins_later = oldest.index <= first.previous || (oldest.index == first.index && first.part > 1);
+        let text = format!(
+            "{place}: the beginning of the trail was cut off: the cluster has changes from index {} on",
+            oldest.index
+        );
+        let is_cut = begins_later && !has_it && !self.has_gap_at(&oldest.lineage, oldest.index);
+        is_cut.then(|| Finding::at(Severity::Fault, "cut_beginning", place, text))
+    }
+
     /// Says so unless the trail has all of the cluster's newest change, or states a gap there.
     pub(super) fn early_end(&self, end: &ClusterEnd) -> Option<Finding> {
         let name = &self.name;
@@ -273,6 +299,35 @@ impl Trail {
 
 pub(super) fn is_founding(line: &TrailLine) -> bool {
     matches!(line.event, TrailEvent::Restore | TrailEvent::Recover)
+}
+
+/// The time before a restore or a recovery, in which the old cluster may have made changes that a trail never got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LostTime {
+    /// The time of the last change that the trail has before it; `None` if that is not known.
+    pub(super) after: Option<Timestamp>,
+    pub(super) before: Timestamp,
+    event: TrailEvent,
+}
+
+impl LostTime {
+    /// That before the line of a `founding`, which follows a change at the time `last`.
+    pub(super) fn before(founding: &TrailLine, last: Option<Timestamp>) -> Option<Self> {
+        let before = founding.time.parse().ok()?;
+        Some(Self { after: last.filter(|last| *last <= before), before, event: founding.event })
+    }
+}
+
+impl fmt::Display for LostTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let founding = if self.event == TrailEvent::Restore { "restore" } else { "recovery" };
+        let from = self.after.map(|after| format!("from {after} ")).unwrap_or_default();
+        write!(
+            f,
+            "the trail has a gap {from}up to the {founding} at {}: it does not know what was changed then",
+            self.before
+        )
+    }
 }
 
 /// Says so if `line` does not go on from the `last` one, or from the cluster's beginning. No comparison by position sees that.
@@ -355,6 +410,18 @@ mod tests {
         let found = |lineage: &str, index| trail.early_end(&ClusterEnd { lineage: lineage.to_owned(), index });
         let kinds = [found("a", 5), found("a", 6), found("b", 5)].map(|found| found.map(|finding| finding.kind));
         assert_eq!(kinds, [None, Some("early_end"), Some("other_lineage")]);
+    }
+
+    #[test]
+    fn a_trail_begins_with_the_oldest_change_that_the_cluster_has_or_before_it() {
+        let line = |index, previous, part| TrailLine { index, previous, part, parts: 2, ..TrailLine::default() };
+        for (first, is_cut) in
+            [(line(3, 1, 1), false), (line(5, 3, 1), false), (line(5, 3, 2), true), (line(7, 5, 1), true)]
+        {
+            let mut trail = Trail::new("trail", &RandomState::new());
+            trail.add_line(&LinePlace { file: "changes.log".into(), line: 1 }, first.clone());
+            assert_eq!(trail.cut_beginning(&line(5, 3, 1)).is_some(), is_cut, "{first:?}");
+        }
     }
 
     #[test]

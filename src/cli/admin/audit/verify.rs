@@ -2,7 +2,7 @@
 //!
 //! Invariant: the exit code is 0 only if every file was read to its end, and no fault was found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::RandomState;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use quorate_cli_common::output::{Output, counted};
 use quorate_wire::quorate::v1::{ReadTrailRequest, ReadTrailResponse};
 use serde_json::{Value, json};
 
-use super::files::{self, FileReport};
+use super::files::{self, FileReport, FoldersBelow};
 use super::finding::{Finding, Severity};
 use super::trails::{ClusterEnd, Trail};
 
@@ -24,8 +24,8 @@ Examples:
   quorate audit verify node-1/changes node-2/changes node-3/changes
   quorate audit verify /var/log/quorate/changes --cluster --json
 
-Names the lines that are missing, changed or out of order, the first one first. Each folder with a trail of changes is \
-compared with the others. Exit codes: 0 no fault, 3 a fault, 1 a file or the cluster cannot be read.";
+Names the lines that are missing, changed or out of order, the first one first. Trails of changes in folders below the given \
+ones are verified, too, and each is compared with the others. Exit codes: 0 no fault, 3 a fault, 1 a file or the cluster cannot be read.";
 
 /// How long a node may take to copy the cluster's newest change into its trail.
 const TRAIL_LAG: Duration = Duration::from_secs(3);
@@ -51,6 +51,8 @@ pub(super) struct VerifyArgs {
 struct Contents {
     report: FileReport,
     trails: Vec<Trail>,
+    /// The trails that begin late for a reason: retention has removed older files, or these were not named.
+    shortened: BTreeSet<String>,
 }
 
 async fn read_files(given: &[PathBuf], hasher: &RandomState) -> Result<Contents, Failure> {
@@ -70,7 +72,10 @@ async fn read_files(given: &[PathBuf], hasher: &RandomState) -> Result<Contents,
                 trails.entry(folder.to_owned()).or_insert_with(|| Trail::new(folder, &hasher)).add_line(place, line);
             }
         });
-        Contents { report, trails: trails.into_values().collect() }
+        let removals = report.chains.notes().filter(|note| note.kind == FindingKind::Retention);
+        let mut shortened: BTreeSet<String> = removals.map(|note| files::folder(&note.place).to_owned()).collect();
+        shortened.extend(trails.keys().filter(|folder| files::has_older_trail_file(files, folder)).cloned());
+        Contents { report, trails: trails.into_values().collect(), shortened }
     };
     super::off_thread(move || files::between_rotations(&given, read)).await
 }
@@ -86,16 +91,28 @@ pub(super) async fn run(args: VerifyArgs, as_json: bool) -> Result<Exit, Failure
         }
         None => None,
     };
-    let mut contents = read_files(&args.files, &hasher).await?;
+    let named = args.files.clone();
+    let below = super::off_thread(move || Ok(FoldersBelow::find(&named))).await?;
+    let given = below.with_trails(&args.files);
+    let mut contents = read_files(&given, &hasher).await?;
     let is_behind = |end: &ClusterEnd| contents.trails.iter().any(|trail| trail.early_end(end).is_some());
-    if end.as_ref().is_some_and(is_behind) && args.files.iter().all(|path| files::is_on_disk(path)) {
+    if end.as_ref().is_some_and(is_behind) && given.iter().all(|path| files::is_on_disk(path)) {
         tokio::time::sleep(TRAIL_LAG).await;
-        contents = read_files(&args.files, &hasher).await?;
+        contents = read_files(&given, &hasher).await?;
     }
-    let Contents { report: FileReport { chains, unread }, trails } = contents;
+    let Contents { report: FileReport { chains, mut unread }, trails, shortened } = contents;
+    unread.extend(below.unread);
     let mut findings = compare_files(&chains, &trails);
+    findings.extend(below.others.iter().map(|folder| {
+        let text = format!("{} was not read; name that folder, too, if it has audit files", folder.display());
+        Finding::new(Severity::Note, "not_read", text)
+    }));
     if let Some((cluster, end)) = cluster.zip(end) {
         findings.extend(compare_with_cluster(&cluster, &end, &trails, &hasher).await?);
+        if let Some(oldest) = read_trail(&cluster, 0, 1).await?.lines.first().and_then(|text| TrailLine::parse(text)) {
+            let whole = trails.iter().filter(|trail| !shortened.contains(&trail.name));
+            findings.extend(whole.filter_map(|trail| trail.cut_beginning(&oldest)));
+        }
     }
     let (faults, notes) = findings.into_iter().partition(|finding| finding.severity == Severity::Fault);
     let verdict = Verdict { chains, trails, faults, notes, is_complete: unread.is_empty() };
@@ -110,7 +127,6 @@ pub(super) async fn run(args: VerifyArgs, as_json: bool) -> Result<Exit, Failure
         verdict.print(&mut output)?
     }
     output.flush()?;
-    files::note_unread_trails(&args.files);
     match (verdict.is_complete, verdict.faults.is_empty()) {
         (true, true) => Ok(Exit::Done),
         (true, false) => Ok(Exit::Denied),
