@@ -54,10 +54,11 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Counters that must not be 0 after many runs, or the runs prove nothing.
-const NEEDED: [&str; 51] = [
+const NEEDED: [&str; 52] = [
     "answers of points",
     "answers that hang on time",
     "appends that overlapped",
+    "boots with wrong clocks",
     "bounded answers of learners",
     "bounded reads refused",
     "changes of region",
