@@ -40,6 +40,8 @@ pub(crate) async fn exchange_over_tls(address: &str, authority: &Authority, requ
     let name = ServerName::try_from("localhost").expect("a name");
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, connection).await.expect("a handshake");
     stream.write_all(request).await.expect("it is taken");
+    // TLS keeps what the socket did not take at once, and reading does not send it.
+    stream.flush().await.expect("it is sent");
     let mut answer = Vec::new();
     // A peer that closes without a farewell is common in HTTP/1.1.
     let _ = stream.read_to_end(&mut answer).await;
