@@ -76,6 +76,8 @@ impl FeatureLevel {
     pub const MODEL_REPLACEMENTS: Self = Self(10);
     /// The nodes of some regions can hold read leases, and writes wait for them.
     pub const LOCAL_READS: Self = Self(11);
+    /// Every undo leaves a trace, and so does a write that is refused because what it asks for is so already.
+    pub const UNDO_TRACES: Self = Self(11);
     /// Each state of the retained history keeps a hash of the log up to it.
     pub const HISTORY_HASHES: Self = Self(11);
 

@@ -351,6 +351,7 @@ fn history(golden: &mut Golden) {
     golden.record("trace_of_keys", &TraceRecord { operation: 9, trace: Trace::Keys(vec![key()]) });
     let trace = Trace::Filter { filter: Box::default(), after: Some(Box::new(key())) };
     golden.record("trace_of_filter", &TraceRecord { operation: 9, trace });
+    golden.record("trace_of_undo", &TraceRecord { operation: 9, trace: Trace::Undo(Revision::new(6)) });
     golden.record("time_gap", &super::TimeGap { after: TimestampMs(5), before: TimestampMs(7) });
     let change = Box::new(undo.into());
     let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };

@@ -77,7 +77,7 @@ mod trail;
 
 pub use apply::{
     ClusterSettings, FloorTable, HolderRecord, HolderTable, PointRecord, PointTable, RunningShadows, Shadow,
-    ShadowTable, SourceTable, TraceSearch, last_noted, log_time, recall, stored_revision, timed_since,
+    ShadowTable, SourceTable, TraceSearch, TracedUndo, last_noted, log_time, recall, stored_revision, timed_since,
 };
 pub use authors::{current_author, with_author};
 pub use codec::CodecError;

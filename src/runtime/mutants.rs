@@ -100,6 +100,12 @@ pub enum Mutant {
     SuspendedAreListed,
     /// An undo gives back what a later write spoke against without changing anything.
     UndoIgnoresTraces,
+    /// An undo overlooks whom it lets in together with later writes.
+    UndoIgnoresLaterGrants,
+    /// An undo overlooks the released versions of the schema, and the earlier models.
+    UndoForgetsVersions,
+    /// A write that was taken back, and its undo, keep an earlier write from being taken back.
+    UndosAreLaterChanges,
     /// A move to another cluster leaves the suspensions behind. The command line looks for it itself.
     MoveWithoutSuspensions,
     /// An awaited write waits for no node.
@@ -112,6 +118,8 @@ pub enum Mutant {
     ReverseReadsUnnoticed,
     /// A check that answers before its index is stable overlooks changes of anything but relationships.
     SchemaChangeUnnoticed,
+    /// A holder answers under its lease although it lacks the zookie that came with the request.
+    LeaseIgnoresZookie,
     /// A rule of the revocation barrier is off; [`Rule`](quorate_core::enforcement::SafetyRule) has the rules' names.
     BarrierRule,
     /// A rule of read leases is off; [`ReadLeaseRule`](quorate_core::enforcement::ReadLeaseRule) has the rules' names.
@@ -200,12 +208,16 @@ impl Mutant {
             "name-is-a-person" => Self::NameIsAPerson,
             "suspended-are-listed" => Self::SuspendedAreListed,
             "undo-ignores-traces" => Self::UndoIgnoresTraces,
+            "undo-ignores-later-grants" => Self::UndoIgnoresLaterGrants,
+            "undo-forgets-versions" => Self::UndoForgetsVersions,
+            "undos-are-later-changes" => Self::UndosAreLaterChanges,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "await-skips-nodes" => Self::AwaitSkipsNodes,
             "await-skips-removed" => Self::AwaitSkipsRemoved,
             "reads-do-not-wait" => Self::ReadsDoNotWait,
             "reverse-reads-unnoticed" => Self::ReverseReadsUnnoticed,
             "schema-change-unnoticed" => Self::SchemaChangeUnnoticed,
+            "lease-ignores-zookie" => Self::LeaseIgnoresZookie,
             name if quorate_core::enforcement::SafetyRule::ALL.iter().any(|(_, mutant)| *mutant == name) => {
                 Self::BarrierRule
             }

@@ -68,7 +68,7 @@ pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};
 pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
-    UndoResult,
+    UndoResult, Undone,
 };
 pub use load_shedding::AdmissionControl;
 pub use lookup::{

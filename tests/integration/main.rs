@@ -81,6 +81,7 @@ mod tls;
 mod tokens;
 mod traces;
 mod trail;
+mod undo;
 mod unusable_input;
 mod upgrade;
 mod validate;

@@ -323,14 +323,16 @@ async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print(
     let again = done(cluster, KEY, &format!("{} --dry-run", undo_of(&undone))).await.out;
     assert!(again.contains("would be restored, 7 deleted"), "{again}");
 
-    // The deletion and its undo are changes since the import.
+    // The deletion and its undo are no changes since the import.
     let left = documents(&done(cluster, KEY, &format!("{} --yes --json", undo_of(&imported))).await).pop().unwrap();
-    assert_eq!((&left["left"], &left["deleted"]), (&json!(6), &json!(0)));
+    assert_eq!((&left["left"], &left["deleted"]), (&json!(0), &json!(6)));
+    let before = all().await;
+    assert_eq!(before.trim(), "payment:3#approver@user:ada");
     std::fs::write(&file, "group:a#member@user:b\ngroup:b#member@user:b\npayment:3#approver@user:ada\nwrong\n")
         .unwrap();
     let failed = quorate(cluster, KEY, &format!("relationship import {} --batch 1", file.display())).await;
-    assert!(failed.code == Some(2) && all().await != with_import, "{failed:?}");
+    assert!(failed.code == Some(2) && all().await != before, "{failed:?}");
     let undo = undo_of(&failed);
     done(cluster, KEY, &format!("{} --yes", undo.lines().next().unwrap())).await;
-    assert_eq!(all().await, with_import);
+    assert_eq!(all().await, before);
 }

@@ -153,7 +153,7 @@ impl User {
                 services.tuples.delete_tuples(call, delete).await?.zookie
             }
             Revocation::Undo => {
-                let undo = Undo { zookie: granted.encode(), operation: None, dry_run: false, cursor: None };
+                let undo = Undo { zookie: granted.encode(), ..Undo::default() };
                 services.history.undo(call, undo).await?.zookie
             }
             Revocation::Suspension => {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple, to_check_item, with_metadata_consistency};
-use quorate_core::model::{Author, Error, ErrorCode, Revision, Tuple, WriteRecord};
+use quorate_core::model::{Author, Error, ErrorCode, Revision, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
-    Deletion, ListDeleted, LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult,
+    Deletion, ListDeleted, LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::history_service_server::HistoryService;
@@ -97,12 +97,13 @@ impl HistoryService for History {
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
         let answer = wire::UndoRelationshipsResponse {
-            relationships: tuples.into_iter().map(|(tuple, result)| from_undone(tuple, result)).collect(),
+            relationships: tuples.into_iter().map(from_undone).collect(),
             index: index.index(),
             write: record.map(from_record),
             cursor: cursor.unwrap_or_default(),
             zookie: zookie.encode(),
             traced: is_traced,
+            marks_remaining: true,
         };
         Ok(awaits.answer(&self.services, call, zookie, Response::new(answer)).await)
     }
@@ -127,9 +128,9 @@ impl HistoryService for History {
 }
 
 /// What an undo changes, for the audit log.
-fn changes(tuples: &[(Tuple, UndoResult)]) -> AnswerSummary {
+fn changes(tuples: &[Undone]) -> AnswerSummary {
     let mut seen = summary::TruncatedList::default();
-    for (tuple, result) in tuples {
+    for Undone { tuple, result, .. } in tuples {
         if matches!(result, UndoResult::Restored | UndoResult::Deleted) {
             let kind = if *result == UndoResult::Restored { "touch" } else { "delete" };
             summary::add_changed(&mut seen, || format!("{kind} {}", summary::tuple(tuple)));
@@ -139,12 +140,13 @@ fn changes(tuples: &[(Tuple, UndoResult)]) -> AnswerSummary {
 }
 
 fn to_undo(request: wire::UndoRelationshipsRequest) -> Result<Undo, Error> {
-    let wire::UndoRelationshipsRequest { zookie, operation, since, dry_run, cursor } = request;
+    let wire::UndoRelationshipsRequest { zookie, operation, since, dry_run, cursor, allow_new_access } = request;
     if operation.is_empty() != since.is_empty() {
         return Err(Error::new(ErrorCode::InvalidArgument, "`operation` and `since` go together; give both, or none"));
     }
     let operation = if operation.is_empty() { None } else { Some((parse_operation(&operation)?, since)) };
-    Ok(Undo { zookie, operation, dry_run, cursor: Some(cursor).filter(|cursor| !cursor.is_empty()) })
+    let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
+    Ok(Undo { zookie, operation, dry_run, allows_new_access: allow_new_access, cursor })
 }
 
 /// Converts the record of a write to its message.
@@ -165,18 +167,31 @@ fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wir
     }
 }
 
-fn from_undone(tuple: Tuple, result: UndoResult) -> wire::UndoneRelationship {
+fn from_undone(Undone { tuple, result, remains }: Undone) -> wire::UndoneRelationship {
     let (result, detail) = match result {
         UndoResult::Restored => (wire::UndoResult::Restored, String::new()),
         UndoResult::Deleted => (wire::UndoResult::Deleted, String::new()),
         UndoResult::AsBefore => (wire::UndoResult::AsBefore, String::new()),
         UndoResult::ChangedSince => (wire::UndoResult::ChangedSince, String::new()),
-        UndoResult::Contradicted(at) => (
-            wire::UndoResult::ChangedSince,
-            format!("the write at index {at} changed nothing, but speaks against the undo"),
-        ),
+        UndoResult::Contradicted(at) => {
+            (wire::UndoResult::ChangedSince, format!("the write at index {at} speaks against the undo"))
+        }
         UndoResult::OwnedBySource(source) => (wire::UndoResult::OwnedBySource, source.to_string()),
         UndoResult::RefusedBySchema(why) => (wire::UndoResult::RefusedBySchema, why),
+        UndoResult::NewAccess(question) => (
+            wire::UndoResult::NewAccess,
+            format!("it may allow {question}, which is denied now, and was before the write"),
+        ),
+        UndoResult::WithoutRestriction => {
+            (wire::UndoResult::NewAccess, "a restriction of the same write cannot be restored".to_owned())
+        }
+        UndoResult::Unordered(at) => (
+            wire::UndoResult::Undecided,
+            format!("the write at index {at} confirmed it as it is, and it is unknown which form is stricter"),
+        ),
+        UndoResult::TooManyConsequences => {
+            (wire::UndoResult::Undecided, "too much depends on it to show that it lets in nobody new".to_owned())
+        }
     };
-    wire::UndoneRelationship { relationship: Some(from_tuple(&tuple)), result: result.into(), detail }
+    wire::UndoneRelationship { relationship: Some(from_tuple(&tuple)), result: result.into(), detail, remains }
 }

@@ -8,7 +8,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_convert::Zookie;
-use quorate_core::model::limits;
+use quorate_core::model::{Author, limits};
 use quorate_core::schema::spicedb;
 use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
 use quorate_wire::authzed::v1::{
@@ -37,6 +37,11 @@ pub(super) fn types_of(schema: &str) -> Result<Vec<String>, Failure> {
     Ok(schema.definitions.keys().map(ToString::to_string).collect())
 }
 
+/// The same flags, with writes that say that they are copies. An undo of one then warns that it has no traces.
+pub(super) fn marked_as_move(connection: &ConnectionArgs) -> ConnectionArgs {
+    connection.with_metadata("quorate-operation", &format!("{:016x}", Author::MOVE))
+}
+
 fn not_usable(problem: &str) -> Failure {
     Failure::new(format!("the schema cannot be used here as it is: {problem}")).hint(
         "nothing was written; docs/reference/spicedb.md lists the differences; `quorate schema diff` checks a schema",
@@ -45,7 +50,7 @@ fn not_usable(problem: &str) -> Failure {
 
 impl Destination {
     pub(super) fn open(connection: &ConnectionArgs, retry_timeout: Duration) -> Result<Self, Failure> {
-        let cluster = Arc::new(connection.open(CALL_TIMEOUT)?);
+        let cluster = Arc::new(marked_as_move(connection).open(CALL_TIMEOUT)?);
         let reader = Source::from_connections(Arc::clone(&cluster), Arc::new(connection.open(STREAM_TIMEOUT)?));
         Ok(Self { cluster, reader, retry_timeout })
     }

@@ -15,6 +15,11 @@ pub struct Author {
     pub operation: u64,
 }
 
+impl Author {
+    /// The operation of the writes that a move copies from another system. What was asked there in vain is not known here.
+    pub const MOVE: u64 = u64::MAX;
+}
+
 /// The record of one write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRecord {

@@ -320,6 +320,9 @@ impl<S: StateStore> Applier<S> {
         if level < FeatureLevel::TRACES && self.settings.level >= FeatureLevel::TRACES {
             history::begin_traces(batch, context)?;
         }
+        if level < FeatureLevel::UNDO_TRACES && self.settings.level >= FeatureLevel::UNDO_TRACES {
+            history::begin_undo_traces(batch, context)?;
+        }
         // A repair has changed the time.
         let context = CommandContext { now: self.state.cluster_time, ..context };
         if self.trail.is_none() && self.settings.level >= FeatureLevel::TRAIL {

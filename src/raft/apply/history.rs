@@ -14,7 +14,7 @@ use quorate_storage::store::traces::{self, TraceKind};
 use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
 
 use super::command_context::CommandContext;
-use super::traces::TraceSearch;
+use super::traces::{TraceSearch, record_undo};
 use super::tuples;
 use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, codec};
 
@@ -34,6 +34,11 @@ pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -
 /// Records that the writes after this command leave traces.
 pub(super) fn begin_traces<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
     traces::begin(batch, context.at)
+}
+
+/// Records that the undos and the refused writes after this command leave traces.
+pub(super) fn begin_undo_traces<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
+    traces::begin_undos(batch, context.at)
 }
 
 /// The entry after which the changes of all stores have their times, and that entry's time; `None` below
@@ -138,9 +143,9 @@ pub(super) fn guarded_undo<S: StateStore>(
     if *of.min(planned_at) < store.oldest() {
         return outdated;
     }
-    let search = TraceSearch { key_values: store, store: write.store, after: *planned_at, except: None };
-    if !search.find(TraceKind::Deletion, &guarded.deletions)?.is_empty()
-        || !search.find(TraceKind::Touch, &guarded.touches)?.is_empty()
+    let search = TraceSearch { key_values: store, store: write.store, after: *planned_at };
+    if !search.find(TraceKind::Deletion, &guarded.deletions, |_, _| Ok(true))?.is_empty()
+        || !search.find(TraceKind::Touch, &guarded.touches, |_, _| Ok(true))?.is_empty()
     {
         return outdated;
     }
@@ -150,5 +155,9 @@ pub(super) fn guarded_undo<S: StateStore>(
             return outdated;
         }
     }
-    undo(store, batch, context, &guarded.undo)
+    let outcome = undo(store, batch, context, &guarded.undo)?;
+    if outcome.refusal().is_none() {
+        record_undo(batch, context, write.store, *of)?;
+    }
+    Ok(outcome)
 }

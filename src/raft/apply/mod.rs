@@ -40,4 +40,4 @@ pub use read_leases::{HolderRecord, HolderTable};
 pub use shadows::{RunningShadows, Shadow, ShadowTable};
 pub use sources::SourceTable;
 pub(super) use suspensions::read as read_suspensions;
-pub use traces::TraceSearch;
+pub use traces::{TraceSearch, TracedUndo};

@@ -81,14 +81,17 @@ fn write_tuples<B: StateBatch>(
     let counts = |it: &Qualifiers| !it.expired(context.now);
     let mut updates = Vec::with_capacity(deletes.len() + writes.len());
     let mut idle = IdleUpdates::default();
+    let mut refusal = None;
     for key in deletes {
         match batch.lookup(*store, key)?.filter(counts) {
             Some(qualifiers) => {
                 let tuple = Tuple { key: key.clone(), qualifiers };
                 updates.push(TupleUpdate { kind: UpdateKind::Delete, tuple });
             }
-            None if *ignores_missing => idle.deletions.push(key),
-            None => return Ok(Outcome::Refused(Refusal::TupleMissing { key: key.clone() })),
+            None => {
+                idle.deletions.push(key);
+                refusal = refusal.or_else(|| (!ignores_missing).then(|| Refusal::TupleMissing { key: key.clone() }));
+            }
         }
     }
     let first = updates.len();
@@ -100,10 +103,17 @@ fn write_tuples<B: StateBatch>(
                 updates.push(TupleUpdate { kind: UpdateKind::Touch, tuple: tuple.clone() });
                 own_times.push(times.get(place).copied().flatten());
             }
-            Some(_) if !ignores_existing => return Ok(Outcome::Refused(Refusal::AlreadyExists { key: key() })),
+            Some(_) if !ignores_existing => {
+                idle.touches.push(&tuple.key);
+                refusal = refusal.or_else(|| Some(Refusal::AlreadyExists { key: key() }));
+            }
             Some(current) if current == tuple.qualifiers => idle.touches.push(&tuple.key),
-            Some(_) => return Ok(Outcome::Refused(Refusal::TupleDiffers { key: key() })),
+            Some(_) => refusal = refusal.or_else(|| Some(Refusal::TupleDiffers { key: key() })),
         }
+    }
+    if let Some(refusal) = refusal {
+        idle.record_refused(batch, context, *store)?;
+        return Ok(Outcome::Refused(refusal));
     }
     idle.record(batch, context, *store)?;
     let (deleted, written) = updates.split_at(first);

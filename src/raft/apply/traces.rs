@@ -2,17 +2,22 @@
 //! changes, so without them an undo would give back what somebody has revoked a second time.
 //!
 //! Apply knows no schema, so every such write leaves one. Whoever plans an undo decides which of them count.
+//!
+//! From [`FeatureLevel::UNDO_TRACES`] on, a write also leaves one if it is refused because things are as it asks, since its
+//! client learns that from the refusal. And every undo leaves one that names its write, even if it changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorate_core::model::{ObjectId, Revision, StoreId, TupleFilter, TupleKey};
+use quorate_core::model::{
+    ObjectId, PreconditionKind, Revision, StoreId, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
+};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::traces::{self, TraceKind};
 use quorate_storage::store::{KeyValues, ScanOrder, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
-use crate::{FeatureLevel, codec};
+use crate::{DeleteTuples, FeatureLevel, Refusal, WriteTuples, codec};
 
 /// The tuples that a write spoke about. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +30,8 @@ pub(crate) enum Trace {
         /// Where a step of the deletion began.
         after: Option<Box<TupleKey>>,
     },
+    /// Those of the write at this entry, which was taken back.
+    Undo(Revision),
 }
 
 /// What is kept of one entry, for one kind.
@@ -57,6 +64,68 @@ impl IdleUpdates<'_> {
         }
         Ok(())
     }
+
+    /// Leaves their traces, for a write that is refused.
+    pub(super) fn record_refused<B: StateBatch>(
+        self,
+        batch: &mut B,
+        context: CommandContext<'_>,
+        store: StoreId,
+    ) -> Result<(), StoreError> {
+        if context.level < FeatureLevel::UNDO_TRACES { Ok(()) } else { self.record(batch, context, store) }
+    }
+}
+
+/// Leaves the traces of the updates that would have changed nothing, for a write that what is stored has refused.
+pub(super) fn record_refused<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    write: &WriteTuples,
+    refusal: &Refusal,
+) -> Result<(), StoreError> {
+    if !matches!(refusal, Refusal::AlreadyExists { .. } | Refusal::PreconditionFailed { .. }) {
+        return Ok(());
+    }
+    let mut idle = IdleUpdates::default();
+    for TupleUpdate { kind, tuple } in &write.updates {
+        match (batch.lookup(write.store, &tuple.key)?.filter(|it| !it.expired(context.now)), kind) {
+            (None, UpdateKind::Delete) => idle.deletions.push(&tuple.key),
+            (None, _) | (Some(_), UpdateKind::Delete) => {}
+            (Some(_), UpdateKind::Create | UpdateKind::CreateValue) => idle.touches.push(&tuple.key),
+            (Some(stored), UpdateKind::Touch | UpdateKind::TouchValue) => {
+                idle.touches.extend((stored == tuple.qualifiers).then_some(&tuple.key));
+            }
+        }
+    }
+    idle.record_refused(batch, context, write.store)
+}
+
+/// Leaves the trace of a deletion by filter that is refused because what it wanted to find is not there.
+pub(super) fn record_refused_filter<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    delete: &DeleteTuples,
+    refusal: &Refusal,
+) -> Result<(), StoreError> {
+    let Refusal::PreconditionFailed { position } = refusal else { return Ok(()) };
+    let failed = delete.preconditions.get(*position as usize);
+    if context.level >= FeatureLevel::UNDO_TRACES && failed.is_some_and(|it| it.kind == PreconditionKind::MustMatch) {
+        record_filter(batch, context, delete.store, &delete.filter, None)?;
+    }
+    Ok(())
+}
+
+/// Leaves the trace of an undo of the write at `of`.
+pub(super) fn record_undo<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    store: StoreId,
+    of: Revision,
+) -> Result<(), StoreError> {
+    if context.level < FeatureLevel::UNDO_TRACES {
+        return Ok(());
+    }
+    record(batch, context, store, TraceKind::Undo, Trace::Undo(of))
 }
 
 /// Leaves the trace of a deletion by filter, whether or not it found anything: it speaks about the absent tuples too.
@@ -94,14 +163,44 @@ pub struct TraceSearch<'a> {
     pub store: StoreId,
     /// Only later entries count. History must still have this revision.
     pub after: Revision,
-    /// An operation whose writes up to this revision do not count.
-    pub except: Option<(u64, Revision)>,
+}
+
+/// An entry that took back a write, or a part of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TracedUndo {
+    /// The entry.
+    pub at: Revision,
+    /// The operation of its author; 0 for none.
+    pub operation: u64,
+    /// The write.
+    pub of: Revision,
+}
+
+fn decode(bytes: &[u8]) -> Result<TraceRecord, StoreError> {
+    codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "traces", what: error.to_string() })
 }
 
 impl TraceSearch<'_> {
-    /// Those of `keys` that have a trace of this kind, each with the first entry that left one. Reads all traces of the
-    /// kind since [`TraceSearch::after`], unless there are no keys.
-    pub fn find(self, kind: TraceKind, keys: &BTreeSet<TupleKey>) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
+    /// All undos, in the order of the log.
+    pub fn undos(self) -> Result<Vec<TracedUndo>, StoreError> {
+        let mut undos = Vec::new();
+        traces::visit(self.key_values, self.store, TraceKind::Undo, self.after, |at, bytes| {
+            if let TraceRecord { operation, trace: Trace::Undo(of) } = decode(bytes)? {
+                undos.push(TracedUndo { at, operation, of });
+            }
+            Ok(())
+        })?;
+        Ok(undos)
+    }
+
+    /// Those of `keys` that have a trace of this kind, each with the first entry that left one and that `counts`, by its
+    /// index and operation. Reads all traces of the kind since [`TraceSearch::after`], unless there are no keys.
+    pub fn find(
+        self,
+        kind: TraceKind,
+        keys: &BTreeSet<TupleKey>,
+        counts: impl Fn(Revision, u64) -> Result<bool, StoreError>,
+    ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
         let mut found = BTreeMap::new();
         if keys.is_empty() || Mutant::UndoIgnoresTraces.is_on() {
             return Ok(found);
@@ -114,11 +213,7 @@ impl TraceSearch<'_> {
         }
         let all: Vec<&TupleKey> = keys.iter().collect();
         traces::visit(self.key_values, self.store, kind, self.after, |at, bytes| {
-            let TraceRecord { operation, trace } = codec::decode(bytes)
-                .map_err(|error| StoreError::Corrupt { place: "traces", what: error.to_string() })?;
-            if self.except.is_some_and(|(own, through)| own == operation && at <= through) {
-                return Ok(());
-            }
+            let TraceRecord { operation, trace } = decode(bytes)?;
             let matches: Vec<TupleKey> = match trace {
                 Trace::Keys(named) => named.into_iter().filter(|key| keys.contains(key)).collect(),
                 Trace::Filter { filter, after } => {
@@ -130,7 +225,11 @@ impl TraceSearch<'_> {
                     let candidates = candidates.into_iter().flatten().copied();
                     candidates.filter(|key| filter.matches(key) && is_ahead(key)).cloned().collect()
                 }
+                Trace::Undo(_) => Vec::new(),
             };
+            if matches.is_empty() || !counts(at, operation)? {
+                return Ok(());
+            }
             for key in matches {
                 found.entry(key).or_insert(at);
             }

@@ -43,10 +43,12 @@ pub(super) fn write<S: StateStore>(
     if !write.preconditions.is_empty() {
         let view = before(store, write.store)?;
         if let Some(refusal) = preconditions::preconditions(&*view, &write.preconditions, context.now, since)? {
+            traces::record_refused(batch, context, write, &refusal)?;
             return Ok(Outcome::Refused(refusal));
         }
     }
     if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, context)? {
+        traces::record_refused(batch, context, write, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let mut changed = Vec::with_capacity(write.updates.len());
@@ -124,6 +126,7 @@ pub(super) fn delete<S: StateStore>(
 ) -> Result<Outcome, StoreError> {
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
+        traces::record_refused_filter(batch, context, delete, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since.filter(|_| !delete.allow_partial) {
@@ -164,6 +167,7 @@ pub(super) fn delete_step<S: StateStore>(
     let delete = &step.delete;
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
+        traces::record_refused_filter(batch, context, delete, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since {

@@ -278,7 +278,7 @@ mod tests {
         };
         let viewers = |kind| ["a", "b", "c"].map(|user| update(kind, &format!("doc:a#viewer@user:{user}"))).to_vec();
         write(viewers(UpdateKind::Touch)).await.expect("there is room");
-        // The first part of its undo restores three viewers, and the second deletes one.
+        // Its undo deletes one viewer before it restores three, though the write has them in the other order.
         let mistake =
             [viewers(UpdateKind::Delete), vec![update(UpdateKind::Touch, "doc:a#viewer@user:thief")]].concat();
         let zookie = write(mistake).await.expect("there is room").zookie.encode();
@@ -288,7 +288,7 @@ mod tests {
             loop {
                 match services.history.undo(call(), request.clone()).await {
                     Ok(part) => {
-                        results.extend(part.tuples.into_iter().map(|(_, result)| result));
+                        results.extend(part.tuples.into_iter().map(|undone| undone.result));
                         request.cursor = part.cursor;
                     }
                     Err(error) => return (results, Some(error.code)),
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(again.code, ErrorCode::AlreadyExists);
 
         *node.shortage.lock() = None;
-        let rest = [vec![UndoResult::Restored; 3], vec![UndoResult::AsBefore]].concat();
+        let rest = [vec![UndoResult::AsBefore], vec![UndoResult::Restored; 3]].concat();
         assert_eq!(undo().await, (rest, None));
     }
 }

@@ -1,56 +1,35 @@
-//! Whether a tuple gives access or takes it: follows it through the schema, and counts the exclusions on the way.
+//! What is computed from a tuple under one version of the schema: follows it upwards, and counts the exclusions on the way.
 //!
-//! Where the schema allows both, as for groups that can be viewers and can be banned, the stored tuples decide. Whatever
-//! stays unknown counts as both, so a change that may give access is never taken for one that does not.
+//! The schema says which relations and permissions it can reach, and the stored tuples say of which objects. Where they are
+//! too many to read, it reaches any object, so nothing that depends on it is ever missed.
 
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
-use quorate_core::model::{
-    ObjectId, RelationName, SubjectFilter, SubjectRelationFilter, TupleFilter, TupleKey, TypeName,
-};
+use quorate_core::model::{ObjectId, RelationName, SubjectFilter, SubjectRelationFilter, TupleFilter, TypeName};
 use quorate_core::schema::{
     AllowedSubject, Argument, ArrowKind, AttributeHolder, AttributeRef, Call, Definition, Member, Rewrite, Schema,
 };
 use quorate_storage::store::{StoreError, TupleReader};
 
 /// The stored rows that one [`InfluenceGraph`] reads at most, and at most for one step.
-const MAX_ROWS: usize = 50_000;
-const MAX_ROWS_PER_STEP: usize = 1_000;
-
-/// What more of a relation does: another tuple, a greater value, or `true` in place of `false`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Influence {
-    /// It may give access.
-    pub(super) grants: bool,
-    /// It may take access.
-    pub(super) restricts: bool,
-    /// Where the stored tuples show that it gives access.
-    pub(super) reach: Reach,
-}
-
-/// The objects at which a tuple certainly counts towards a permission, and is not excluded. A permission that others are
-/// computed from may be a mere step towards a ban, and does not count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reach {
-    Nowhere,
-    /// Only those of its own type, as when the members of any group may list each other.
-    OwnType,
-    OtherTypes,
-}
-
-/// The stored tuples that decide about an influence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Period {
-    Now,
-    /// Before the writes that are taken back.
-    Before,
-    /// Those of both states together.
-    Both,
-}
+const MAX_ROWS: usize = 200_000;
+const MAX_ROWS_PER_STEP: usize = 10_000;
 
 /// A relation or permission of a type.
-type TypeMember = (TypeName, RelationName);
+pub(super) type TypeMember = (TypeName, RelationName);
+
+/// What follows from more of a relation: another tuple, a greater value, or `true` in place of `false`.
+pub(super) struct Influence {
+    /// All that is computed from it, and itself.
+    pub(super) nodes: Vec<Node>,
+    /// Whether it may give a permission.
+    pub(super) permits: bool,
+    /// Whether it may take one.
+    pub(super) restricts: bool,
+}
 
 /// How a member follows what it is computed from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,34 +71,36 @@ struct Edge {
 
 /// A member of one object, or of any, and whether an odd number of exclusions lies on the way to it.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Node {
-    member: TypeMember,
-    id: Option<ObjectId>,
-    is_negative: bool,
+pub(super) struct Node {
+    pub(super) member: TypeMember,
+    pub(super) id: Option<ObjectId>,
+    pub(super) is_negative: bool,
 }
 
-/// Where a walk begins, and which tuples it reads.
-#[derive(PartialEq, Eq, Hash)]
-struct Start {
-    member: TypeMember,
-    id: Option<ObjectId>,
-    period: Option<Period>,
-}
+/// Where a walk begins: at one object, or at any.
+type Start = (TypeMember, Option<ObjectId>);
 
-/// For each member of some versions of a schema, the members that are computed from it.
+/// For each member of a schema, the members that are computed from it.
 #[derive(Default)]
 pub(super) struct InfluenceGraph {
     edges: HashMap<TypeMember, Vec<Edge>>,
     permissions: HashSet<TypeMember>,
     /// How permissions that can be written follow their own tuples.
     written: HashMap<TypeMember, Sign>,
-    known: HashMap<Start, Influence>,
-    rows_read: usize,
+    /// The left sides of arrows.
+    tuplesets: HashSet<TypeMember>,
+    known: RefCell<HashMap<Start, Rc<Influence>>>,
+    rows_read: Cell<usize>,
 }
 
 impl InfluenceGraph {
-    /// Adds a version of the schema.
-    pub(super) fn add(&mut self, schema: &Schema) {
+    pub(super) fn of(schema: &Schema) -> Self {
+        let mut graph = Self::default();
+        graph.add(schema);
+        graph
+    }
+
+    fn add(&mut self, schema: &Schema) {
         for definition in schema.definitions.values() {
             for (name, member) in &definition.members {
                 let to = (definition.name.clone(), name.clone());
@@ -165,6 +146,7 @@ impl InfluenceGraph {
                 // With `all`, the first object gives the permission, and each further one may take it.
                 let of_tupleset = if *kind == ArrowKind::All { Sign::Either } else { sign };
                 self.link(&definition.name, tupleset, edge(of_tupleset, Step::SameObject));
+                self.tuplesets.insert((definition.name.clone(), tupleset.clone()));
                 let relation = definition.members.get(tupleset).and_then(Member::written);
                 for allowed in relation.into_iter().flat_map(|relation| &relation.allowed) {
                     let step = Step::Naming(tupleset.clone(), SubjectRelationFilter::Any);
@@ -198,62 +180,49 @@ impl InfluenceGraph {
         }
     }
 
-    /// The influence of the relation of `key`, by the schema alone.
-    pub(super) fn by_schema(&mut self, key: &TupleKey) -> Result<Influence, StoreError> {
-        self.walk(key, None, &[])
+    pub(super) fn is_permission(&self, member: &TypeMember) -> bool {
+        self.permissions.contains(member)
     }
 
-    /// The same for the resource of `key`, as the tuples of `period`, which are in `states`, connect it.
-    pub(super) fn by_tuples(
-        &mut self,
-        key: &TupleKey,
-        period: Period,
-        states: &[&dyn TupleReader],
-    ) -> Result<Influence, StoreError> {
-        let wide = self.by_schema(key)?;
-        if wide.grants && wide.restricts { self.walk(key, Some(period), states) } else { Ok(wide) }
+    pub(super) fn is_tupleset(&self, member: &TypeMember) -> bool {
+        self.tuplesets.contains(member)
     }
 
-    fn walk(
-        &mut self,
-        key: &TupleKey,
-        period: Option<Period>,
+    /// Whether an attribute is read only where its holder is the subject of the question.
+    pub(super) fn is_of_subjects(&self, attribute: &TypeMember) -> bool {
+        self.edges.get(attribute).into_iter().flatten().all(|edge| matches!(edge.step, Step::AnyObject))
+    }
+
+    /// The influence of a member of one object, as the tuples of all `states` together connect it; without an object, by the
+    /// schema alone. Every call must name the same states.
+    pub(super) fn influence(
+        &self,
+        member: &TypeMember,
+        id: Option<&ObjectId>,
         states: &[&dyn TupleReader],
-    ) -> Result<Influence, StoreError> {
-        let member = (key.resource.object_type.clone(), key.relation.clone());
-        let id = states.first().map(|_| key.resource.object_id.clone());
-        let start = Start { member: member.clone(), id: id.clone(), period };
-        if let Some(known) = self.known.get(&start) {
-            return Ok(*known);
+    ) -> Result<Rc<Influence>, StoreError> {
+        let start = (member.clone(), id.cloned());
+        if let Some(known) = self.known.borrow().get(&start) {
+            return Ok(Rc::clone(known));
         }
-        let own = self.written.get(&member).copied().unwrap_or(Sign::Same);
-        let first = |is_negative| Node { member: member.clone(), id: id.clone(), is_negative };
+        let own = self.written.get(member).copied().unwrap_or(Sign::Same);
+        let first = |is_negative| Node { member: member.clone(), id: id.cloned(), is_negative };
         let mut open: Vec<Node> = own.after(false).map(first).collect();
         let mut seen: HashSet<Node> = open.iter().cloned().collect();
-        let mut ends = Vec::new();
+        let mut nodes = Vec::new();
         while let Some(node) = open.pop() {
-            let mut is_end = true;
             for edge in self.edges.get(&node.member).into_iter().flatten() {
-                for id in edge.targets(&node, states, &mut self.rows_read)? {
-                    is_end = false;
+                for id in edge.targets(&node, states, &self.rows_read)? {
                     let next = |is_negative| Node { member: edge.to.clone(), id: id.clone(), is_negative };
                     open.extend(edge.sign.after(node.is_negative).map(next).filter(|next| seen.insert(next.clone())));
                 }
             }
-            if is_end && node.id.is_some() && self.permissions.contains(&node.member) {
-                ends.push(node);
-            }
+            nodes.push(node);
         }
-        let excluded: HashSet<(&TypeName, &Option<ObjectId>)> =
-            seen.iter().filter(|node| node.is_negative).map(|node| (&node.member.0, &node.id)).collect();
-        let ends = ends.iter().filter(|end| !excluded.contains(&(&end.member.0, &end.id)));
-        let reaches = ends.map(|end| if end.member.0 == member.0 { Reach::OwnType } else { Reach::OtherTypes });
-        let reach = reaches.max().unwrap_or(Reach::Nowhere);
-        let restricts = seen.iter().any(|node| node.is_negative);
-        // A relation that no permission excludes can be asked about itself.
-        let grants = !restricts || seen.iter().any(|node| !node.is_negative && self.permissions.contains(&node.member));
-        let influence = Influence { grants, restricts, reach };
-        self.known.insert(start, influence);
+        let permits = nodes.iter().any(|node| !node.is_negative && self.is_permission(&node.member));
+        let restricts = nodes.iter().any(|node| node.is_negative);
+        let influence = Rc::new(Influence { nodes, permits, restricts });
+        self.known.borrow_mut().insert(start, Rc::clone(&influence));
         Ok(influence)
     }
 }
@@ -264,14 +233,14 @@ impl Edge {
         &self,
         node: &Node,
         states: &[&dyn TupleReader],
-        rows_read: &mut usize,
+        rows_read: &Cell<usize>,
     ) -> Result<Vec<Option<ObjectId>>, StoreError> {
         let (relation, of_subject) = match &self.step {
             Step::SameObject => return Ok(vec![node.id.clone()]),
             Step::AnyObject => return Ok(vec![None]),
             Step::Naming(relation, of_subject) => (relation, of_subject),
         };
-        if node.id.is_none() || *rows_read >= MAX_ROWS {
+        if node.id.is_none() || rows_read.get() >= MAX_ROWS {
             return Ok(vec![None]);
         }
         let subject_type = node.member.0.clone();
@@ -288,12 +257,11 @@ impl Edge {
                 ControlFlow::Continue(())
             })?;
             if rest.is_some() {
-                *rows_read += MAX_ROWS_PER_STEP;
-                // One of them shows how far the tuple reaches.
-                return Ok(found.into_iter().take(1).chain([None]).collect());
+                rows_read.set(rows_read.get() + MAX_ROWS_PER_STEP);
+                return Ok(vec![None]);
             }
         }
-        *rows_read += found.len() + 1;
+        rows_read.set(rows_read.get() + found.len() + 1);
         Ok(found)
     }
 }
@@ -316,4 +284,11 @@ fn attributes<'c>(schema: &Schema, call: &'c Call) -> Vec<(&'c AttributeRef, Sig
         }
     }
     read
+}
+
+/// The attributes that a call reads of the subject, for each type that has them.
+pub(super) fn attributes_of_subjects(schema: &Schema, call: &Call) -> Vec<TypeMember> {
+    let read = attributes(schema, call).into_iter().filter(|(it, _)| it.holder == AttributeHolder::Subject);
+    let members = read.flat_map(|(it, _)| schema.definitions.keys().map(|of| (of.clone(), it.name.clone())));
+    members.filter(|(of, name)| schema.attribute(of.as_str(), name.as_str()).is_some()).collect()
 }

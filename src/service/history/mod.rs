@@ -1,22 +1,26 @@
 //! The history of a store: who wrote what and why, and taking a write back.
 
-mod attribute_values;
 mod deletions;
+mod effects;
 mod influence;
+mod later_writes;
 mod log;
-mod objections;
-mod skipped_parts;
+mod new_access;
+mod reversal;
+mod states;
 #[cfg(test)]
 mod tests;
 mod trail;
 mod undo;
+mod undo_cursor;
+mod undo_plan;
 
 use std::sync::Arc;
 
 pub use deletions::{Deletion, DeletionLog, ListDeleted};
 pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use trail::TrailPage;
-pub use undo::{Undo, UndoAnswer, UndoResult};
+pub use undo::{Undo, UndoAnswer, UndoResult, Undone};
 
 use crate::backend::Backend;
 

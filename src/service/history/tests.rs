@@ -1,5 +1,6 @@
 //! Questions by time, the log of relationships and undo, on a node whose clock the tests set.
 
+mod rules;
 mod traces;
 
 use std::sync::Arc;
@@ -150,17 +151,18 @@ impl World {
         logged
     }
 
-    /// Takes all parts back, and returns what became of each subject.
+    /// Takes all parts back, and returns what became of each subject, in the order of their names.
     async fn undo(&self, mut undo: Undo) -> Result<Vec<(String, UndoResult)>, ErrorCode> {
         let mut results = Vec::new();
         loop {
             let part = with_author(Author::default(), self.services.history.undo(call(), undo.clone())).await;
             let part = part.map_err(|error| error.code)?;
             results.extend(
-                part.tuples.into_iter().map(|(it, result)| (it.key.subject.object.object_id.to_string(), result)),
+                part.tuples.into_iter().map(|it| (it.tuple.key.subject.object.object_id.to_string(), it.result)),
             );
             undo.cursor = part.cursor;
             if undo.cursor.is_none() {
+                results.sort_by(|(one, _), (other, _)| one.cmp(other));
                 return Ok(results);
             }
         }
@@ -380,7 +382,7 @@ async fn the_writes_of_an_operation_are_taken_back_as_one_and_no_others() {
     let found = world.undo(Undo { operation: Some((7, since)), ..undo_of(last) }).await;
     assert_eq!(
         found,
-        results([("cy", UndoResult::Deleted), ("ada", UndoResult::Restored), ("bob", UndoResult::Deleted)])
+        results([("ada", UndoResult::Restored), ("bob", UndoResult::Deleted), ("cy", UndoResult::Deleted)])
     );
     assert_eq!(world.approvers(call()).await, ["ada", "dan", "eve"]);
     assert_eq!(world.log(call()).await[0].tuple.qualifiers.expires_at, None);
@@ -449,5 +451,8 @@ async fn an_undo_brings_back_the_value_that_a_write_replaced_unless_another_has_
     let third = world.write(level(3)).await;
     world.write(level(4)).await;
     let undone = world.undo(undo_of(third)).await;
-    assert_eq!(undone, results([("1", UndoResult::ChangedSince), ("3", UndoResult::AsBefore)]));
+    assert_eq!(
+        undone,
+        results([("1", UndoResult::ChangedSince), ("3", UndoResult::AsBefore), ("4", UndoResult::ChangedSince)])
+    );
 }

@@ -5,6 +5,7 @@
 //! ```text
 //! 02                            the entry after which writes leave traces u64
 //! 02 | kind | index | store     the traces of that kind which the entry left, as the Raft layer encodes them
+//! 02 | ff                       the entry after which undos and refused writes leave traces too u64
 //! ```
 //!
 //! Each node collects by itself, so traces at or below the oldest readable revision may exist or not: nobody reads them.
@@ -17,6 +18,7 @@ use super::{KeyValues, StateBatch, StoreError};
 
 pub(super) const TABLE: StoreId = StoreId::DEFAULT;
 const PREFIX: u8 = 2;
+const UNDOS_SINCE: [u8; 2] = [PREFIX, u8::MAX];
 
 /// What a write without a change asked for. Numbers are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,10 +28,12 @@ pub enum TraceKind {
     Deletion = 0,
     /// That tuples be as they are.
     Touch = 1,
+    /// That an earlier write be taken back.
+    Undo = 2,
 }
 
 impl TraceKind {
-    pub(super) const ALL: [Self; 2] = [Self::Deletion, Self::Touch];
+    pub(super) const ALL: [Self; 3] = [Self::Deletion, Self::Touch, Self::Undo];
 
     /// The first key of the traces of this kind that entries after `at` left.
     pub(super) fn after(self, at: Revision) -> Vec<u8> {
@@ -52,7 +56,21 @@ pub fn begin<B: StateBatch>(batch: &mut B, at: Revision) -> Result<(), StoreErro
 
 /// The entry after which writes leave traces; `None` if they leave none yet.
 pub fn since(key_values: &dyn KeyValues) -> Result<Option<Revision>, StoreError> {
-    let Some(value) = key_values.stored_value(TABLE, &[PREFIX])? else { return Ok(None) };
+    stored_revision(key_values, &[PREFIX])
+}
+
+/// Records that undos and refused writes after `at` leave traces too.
+pub fn begin_undos<B: StateBatch>(batch: &mut B, at: Revision) -> Result<(), StoreError> {
+    batch.put_value(TABLE, &UNDOS_SINCE, Some(&at.index().to_be_bytes()))
+}
+
+/// The entry after which undos and refused writes leave traces; `None` if they leave none yet.
+pub fn undos_since(key_values: &dyn KeyValues) -> Result<Option<Revision>, StoreError> {
+    stored_revision(key_values, &UNDOS_SINCE)
+}
+
+fn stored_revision(key_values: &dyn KeyValues, key: &[u8]) -> Result<Option<Revision>, StoreError> {
+    let Some(value) = key_values.stored_value(TABLE, key)? else { return Ok(None) };
     let index = <[u8; 8]>::try_from(value.as_slice()).map_err(|_| corrupt(&value))?;
     Ok(Some(Revision::new(u64::from_be_bytes(index))))
 }
@@ -118,6 +136,7 @@ mod tests {
         let other = StoreId::new(2);
         let mut batch = state.batch();
         begin(&mut batch, Revision::new(1)).unwrap();
+        begin_undos(&mut batch, Revision::new(2)).unwrap();
         for (index, store) in [(2, TABLE), (3, TABLE), (4, other), (5, TABLE)] {
             for kind in TraceKind::ALL {
                 put(&mut batch, store, kind, Revision::new(index), b"record").unwrap();
@@ -145,6 +164,7 @@ mod tests {
             assert_eq!([indexes(TABLE, kind, 0), indexes(other, kind, 0)], [[5], [4]]);
         }
         assert_eq!(since(&*state).unwrap(), Some(Revision::new(1)));
+        assert_eq!(undos_since(&*state).unwrap(), Some(Revision::new(2)));
         assert!(!any_within(&*state, Revision::ZERO, Revision::new(3)).unwrap());
         assert!(any_within(&*state, Revision::new(3), Revision::new(4)).unwrap());
     }

@@ -11,6 +11,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::output::{Output, counted, note, print_answer, print_line};
 use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
+use quorate_core::model::Author;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::ReflectSchemaRequest;
 use quorate_wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
@@ -22,19 +23,21 @@ use super::written_range::WrittenRange;
 const EXAMPLES: &str = "\
 Examples:
   quorate relationship undo $ZOOKIE --dry-run
-  quorate relationship undo $ZOOKIE --reason mistake --yes
+  quorate relationship undo $ZOOKIE --reason mistake --yes --require-complete
   quorate relationship undo $ZOOKIE --operation 5f0c2a9e41d7b386 --since $BEFORE    as an import printed it
 
-The zookie is that of the write itself, not that of before. A relationship stays as it is if somebody has changed it since, \
-if a source owns it, or if the schema no longer accepts it. No access comes back that somebody has revoked again since, \
-even in vain. The command shows what it would do and asks; --yes does not \
-ask. History must still have the write: by default for a day. If the command is interrupted, repeat it.";
+The zookie is that of the write itself, not that of before. An undo lets nobody in who was kept out both before the write and \
+before the undo, nor against a later revocation. What the write gave is taken, or named in the last line. Take back several \
+writes newest first. The command shows what it would do and asks; --yes does not ask. History must still have the write: by \
+default for a day. If the command is interrupted, repeat it.";
 
-const UNTRACED: &str = "warning: writes that changed nothing are known only from feature level 10 on, and this write is older: \
-                        check that nobody has revoked again what the undo gives back";
+const UNTRACED: &str = "warning: writes that changed nothing are known only from feature level 10 on, in stores of OpenFGA from \
+                        11 on, and this write is older: check that nobody has revoked again what the undo gives back";
+const COPIED: &str = "warning: a move has copied this write, and no traces of the writes that changed nothing at its source: \
+                      check that nobody has revoked again what the undo gives back";
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The number of relationships that are shown before the confirmation.
+/// The number of relationships that are shown before the confirmation, and in the last line.
 const SHOWN: usize = 10;
 
 #[derive(Debug, clap::Args)]
@@ -55,6 +58,12 @@ pub(super) struct UndoArgs {
     /// Take it back without asking
     #[arg(long)]
     yes: bool,
+    /// Exit with 1 if access remains that the write gave
+    #[arg(long)]
+    require_complete: bool,
+    /// Also restore what lets somebody in only together with later writes
+    #[arg(long)]
+    allow_new_access: bool,
     #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
@@ -73,10 +82,16 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
         since: args.since.unwrap_or_default(),
         dry_run: args.dry_run,
         cursor: String::new(),
+        allow_new_access: args.allow_new_access,
     };
-    if !args.dry_run && !args.yes && !may_undo(&cluster, &request).await? {
-        print_line("nothing was changed")?;
-        return Ok(Exit::Done);
+    if !args.dry_run && !args.yes {
+        let plan = preview(&cluster, &request).await?;
+        let has_changes = plan.restored + plan.deleted > 0;
+        if !has_changes || !may_undo()? {
+            print_line("nothing was changed")?;
+            let exit = plan.conclude(connection, args.require_complete, !has_changes)?;
+            return Ok(if has_changes && args.require_complete { Exit::Failed } else { exit });
+        }
     }
     let mut output = Output::new();
     let print = |undone: UndoneRelationship| {
@@ -89,12 +104,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     let mut document = tally.to_json(args.dry_run);
     let text = tally.to_text(args.dry_run);
     if args.dry_run {
-        return print_answer(connection.json, document, text);
+        print_answer(connection.json, document, text)?;
+        return tally.conclude(connection, args.require_complete, false);
     }
     written.add_undo_command(connection, &mut document);
     let done = args.awaits.done(connection, &tally.zookie, document, format!("{text}\nzookie: {}", tally.zookie)).await;
     written.print_undo_command(connection, true);
-    done
+    let exit = tally.conclude(connection, args.require_complete, true)?;
+    done.map(|done| if done == Exit::Done { exit } else { done })
 }
 
 /// The zookie of the latest state.
@@ -104,8 +121,8 @@ async fn latest(cluster: &Connection) -> Result<String, Failure> {
     Ok(answer.read_at.unwrap_or_default().token)
 }
 
-/// Shows what would be done, and asks for confirmation.
-async fn may_undo(cluster: &Connection, request: &UndoRelationshipsRequest) -> Result<bool, Failure> {
+/// Shows what would be done.
+async fn preview(cluster: &Connection, request: &UndoRelationshipsRequest) -> Result<Tally, Failure> {
     let mut seen = 0;
     let show = |undone| {
         seen += 1;
@@ -120,12 +137,13 @@ async fn may_undo(cluster: &Connection, request: &UndoRelationshipsRequest) -> R
     }
     note(tally.to_text(true));
     tally.warn();
-    if tally.restored + tally.deleted == 0 {
-        if tally.as_before + tally.left > 0 && !tally.lacks_traces {
-            note("note: with --yes, the undo is recorded, so that no other undo brings this write back");
-        }
-        return Ok(false);
+    if tally.restored + tally.deleted == 0 && tally.as_before + tally.left > 0 && tally.warning.is_none() {
+        note("note: with --yes, the undo is recorded, so that no other undo brings this write back");
     }
+    Ok(tally)
+}
+
+fn may_undo() -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage("nothing was changed: confirmation needs a terminal")
             .hint("add --yes to take it back without confirmation"));
@@ -146,14 +164,20 @@ async fn undo(
         let part = cluster.call(kind, async |node| node.history().undo_relationships(request.clone()).await).await;
         let changed = tally.restored + tally.deleted;
         let part = part.map_err(|error| explain(error, if request.dry_run { 0 } else { changed }))?;
+        if !part.traced && !part.relationships.is_empty() {
+            let is_copy = part.write.as_ref().is_some_and(|write| write.operation == format!("{:016x}", Author::MOVE));
+            tally.warning = Some(if is_copy { COPIED } else { UNTRACED });
+        }
         if part.index > tally.last.0 {
             tally.writes += 1;
             tally.last = (part.index, part.write);
         }
-        tally.lacks_traces |= !part.traced && !part.relationships.is_empty();
         let passed_over = tally.as_before + tally.left;
-        for undone in part.relationships {
-            *tally.count_of(undone.result()) += 1;
+        for mut undone in part.relationships {
+            // An earlier version does not say what remains, so all that it leaves may.
+            let is_done = matches!(undone.result(), UndoResult::Restored | UndoResult::Deleted | UndoResult::AsBefore);
+            undone.remains |= !part.marks_remaining && !is_done;
+            tally.add(&undone);
             show(undone)?;
         }
         // The traces that a later part leaves must count as those of this operation, or they would speak against its undo.
@@ -194,28 +218,70 @@ struct Tally {
     deleted: u64,
     as_before: u64,
     left: u64,
-    /// Whether later writes that changed nothing may be unknown.
-    lacks_traces: bool,
+    /// Of those left alone: the ones that would let in somebody new, and those for which that cannot be decided.
+    new_access: u64,
+    undecided: u64,
+    /// The number of relationships that still give access which the write gave, and the first of them.
+    remaining: u64,
+    first_remaining: Vec<String>,
+    /// Why later writes that changed nothing may be unknown.
+    warning: Option<&'static str>,
     zookie: String,
 }
 
 impl Tally {
     fn warn(&self) {
-        if self.lacks_traces && self.restored + self.deleted > 0 {
-            note(UNTRACED);
+        if let Some(warning) = self.warning.filter(|_| self.restored + self.deleted > 0) {
+            note(warning);
+        }
+        if self.new_access > 0 {
+            note(format_args!(
+                "note: {} would let in somebody new; take back later writes first, or add --allow-new-access if they are meant",
+                counted(self.new_access, "change", "changes")
+            ));
         }
     }
 
-    fn count_of(&mut self, result: UndoResult) -> &mut u64 {
-        match result {
+    fn add(&mut self, undone: &UndoneRelationship) {
+        let result = undone.result();
+        *match result {
             UndoResult::Restored => &mut self.restored,
             UndoResult::Deleted => &mut self.deleted,
             UndoResult::AsBefore => &mut self.as_before,
             UndoResult::ChangedSince
             | UndoResult::OwnedBySource
             | UndoResult::RefusedBySchema
+            | UndoResult::NewAccess
+            | UndoResult::Undecided
             | UndoResult::Unspecified => &mut self.left,
+        } += 1;
+        self.new_access += u64::from(result == UndoResult::NewAccess);
+        self.undecided += u64::from(result == UndoResult::Undecided);
+        self.remaining += u64::from(undone.remains);
+        if undone.remains && self.first_remaining.len() < SHOWN {
+            let relationship = RelationshipText::from_wire(undone.relationship.clone().unwrap_or_default());
+            self.first_remaining.push(relationship.to_string());
         }
+    }
+
+    /// Names what remains, in the last line, and returns the exit code. `is_final` unless this was only a plan.
+    fn conclude(&self, connection: &ConnectionArgs, requires_complete: bool, is_final: bool) -> Result<Exit, Failure> {
+        let has_failed = self.undecided > 0 && is_final;
+        if has_failed {
+            note(format_args!(
+                "error: {} could not be decided; write each as it should be",
+                counted(self.undecided, "relationship", "relationships")
+            ));
+        }
+        if self.remaining > 0 && !connection.json {
+            let more = if self.remaining > SHOWN as u64 { ", …" } else { "" };
+            print_line(format_args!(
+                "incomplete: access that the write gave remains, by {}: {}{more}",
+                counted(self.remaining, "relationship", "relationships"),
+                self.first_remaining.join(", ")
+            ))?;
+        }
+        Ok(if has_failed || (requires_complete && self.remaining > 0) { Exit::Failed } else { Exit::Done })
     }
 
     fn to_text(&self, is_dry_run: bool) -> String {
@@ -245,7 +311,10 @@ impl Tally {
             "deleted": self.deleted,
             "as_before": self.as_before,
             "left": self.left,
-            "traced": !self.lacks_traces,
+            "undecided": self.undecided,
+            "remaining": self.remaining,
+            "complete": self.remaining == 0,
+            "traced": self.warning.is_none(),
             "zookie": self.zookie,
         })
     }
@@ -254,16 +323,21 @@ impl Tally {
 fn to_line(undone: UndoneRelationship) -> String {
     let result = undone.result();
     let detail = undone.detail;
+    let remains = if undone.remains { "; access remains" } else { "" };
     let relationship = RelationshipText::from_wire(undone.relationship.unwrap_or_default());
     match result {
         UndoResult::Restored => format!("restore  {relationship}"),
         UndoResult::Deleted => format!("delete   {relationship}"),
         UndoResult::AsBefore => format!("leave    {relationship}: it is as before already"),
-        UndoResult::ChangedSince if detail.is_empty() => format!("leave    {relationship}: it was changed since"),
-        UndoResult::OwnedBySource => format!("leave    {relationship}: the source {detail} owns it"),
-        UndoResult::ChangedSince | UndoResult::RefusedBySchema | UndoResult::Unspecified => {
-            format!("leave    {relationship}: {detail}")
+        UndoResult::ChangedSince if detail.is_empty() => {
+            format!("leave    {relationship}: it was changed since{remains}")
         }
+        UndoResult::OwnedBySource => format!("leave    {relationship}: the source {detail} owns it{remains}"),
+        UndoResult::ChangedSince
+        | UndoResult::RefusedBySchema
+        | UndoResult::NewAccess
+        | UndoResult::Undecided
+        | UndoResult::Unspecified => format!("leave    {relationship}: {detail}{remains}"),
     }
 }
 
@@ -271,6 +345,7 @@ fn undone_to_json(undone: UndoneRelationship) -> Value {
     let result = undone.result().as_str_name().trim_start_matches("UNDO_RESULT_").to_ascii_lowercase();
     let mut object = RelationshipText::from_wire(undone.relationship.unwrap_or_default()).into_json();
     object["result"] = json!(result);
+    object["remains"] = json!(undone.remains);
     if !undone.detail.is_empty() {
         object["detail"] = json!(undone.detail);
     }

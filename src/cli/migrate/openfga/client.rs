@@ -66,7 +66,11 @@ impl OpenfgaEndpoint {
     }
 
     pub(super) fn cluster(connection: &ConnectionArgs, retry_timeout: Duration) -> Result<Self, Failure> {
-        Ok(Self { calls: connection.without_store().open(CALL_TIMEOUT)?, role: EndpointRole::Cluster, retry_timeout })
+        Ok(Self {
+            calls: crate::destination::marked_as_move(connection).without_store().open(CALL_TIMEOUT)?,
+            role: EndpointRole::Cluster,
+            retry_timeout,
+        })
     }
 
     /// The connection, for the calls about one store that only Quorate has.

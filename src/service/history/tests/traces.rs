@@ -43,7 +43,7 @@ const RULES: &str = "use attributes
     }";
 
 /// `-` deletes, anything else touches.
-fn updates(texts: &str) -> Vec<TupleUpdate> {
+pub(super) fn updates(texts: &str) -> Vec<TupleUpdate> {
     let of = |text: &str| match text.strip_prefix('-') {
         Some(rest) => update(UpdateKind::Delete, rest),
         None => update(UpdateKind::Touch, text),
@@ -55,20 +55,20 @@ fn of_subject(name: &str) -> TupleFilter {
     TupleFilter { subject: Some(SubjectFilter::exactly(&key(&tuple(name)).subject)), ..TupleFilter::default() }
 }
 
-fn deletion(filter: TupleFilter) -> DeleteTuples {
+pub(super) fn deletion(filter: TupleFilter) -> DeleteTuples {
     let preconditions = Vec::new();
     let metadata_json = String::new();
     DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None }
 }
 
 impl World {
-    async fn with_rules() -> Self {
-        let world = Self::at(FeatureLevel::TRACES).await;
+    async fn with_rules(level: FeatureLevel) -> Self {
+        let world = Self::at(level).await;
         world.services.schemas.write_schema(call(), RULES.to_owned()).await.expect("valid");
         world
     }
 
-    async fn stored(&self) -> Vec<String> {
+    pub(super) async fn stored(&self) -> Vec<String> {
         let view = self.services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
         let mut all = Vec::new();
         let read = view.tuples().scan(&TupleFilter::default(), None, &mut |row| {
@@ -128,24 +128,30 @@ const CASES: &[[&str; 4]] = &[
         "doc:a#viewer@group:g#member doc:b#banned@group:g#member",
     ],
     ["", "club:c#member@user:u", "doc:b#banned@club:c#member club:c#member@user:u", "doc:b#banned@club:c#member"],
-    // Neither a later right of a banned group frees its members, nor one that every group has, nor one that its ban cancels.
+    // But nobody leaves it whom that would let in, whatever rights it has: a later one, one of every group, one that its ban cancels.
     [
-        "doc:b#banned@group:g#member",
+        "doc:b#banned@group:g#member doc:b#viewer@user:u",
         "group:g#member@user:u",
         "doc:a#viewer@group:g#member group:g#member@user:u",
-        "doc:a#viewer@group:g#member doc:b#banned@group:g#member group:g#member@user:u",
+        "doc:a#viewer@group:g#member doc:b#banned@group:g#member doc:b#viewer@user:u group:g#member@user:u",
     ],
     [
-        "doc:b#banned@club:c#member",
+        "doc:b#banned@club:c#member doc:b#viewer@user:u",
         "club:c#member@user:u",
         "club:c#member@user:u",
-        "club:c#member@user:u doc:b#banned@club:c#member",
+        "club:c#member@user:u doc:b#banned@club:c#member doc:b#viewer@user:u",
     ],
     [
-        "doc:a#banned@group:g#member doc:a#viewer@group:g#member",
+        "doc:a#banned@group:g#member doc:a#viewer@group:g#member doc:a#viewer@user:u",
         "group:g#member@user:u",
         "group:g#member@user:u",
-        "doc:a#banned@group:g#member doc:a#viewer@group:g#member group:g#member@user:u",
+        "doc:a#banned@group:g#member doc:a#viewer@group:g#member doc:a#viewer@user:u group:g#member@user:u",
+    ],
+    [
+        "doc:a#viewer@group:g#member doc:b#banned@group:g#member doc:b#viewer@user:u",
+        "group:g#member@user:u",
+        "group:g#member@user:u",
+        "doc:a#viewer@group:g#member doc:b#banned@group:g#member doc:b#viewer@user:u group:g#member@user:u",
     ],
     // The uses that the undo restores count too.
     [
@@ -197,7 +203,7 @@ const CASES: &[[&str; 4]] = &[
 #[tokio::test]
 async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_taking() {
     for case @ [before, wrong, later, expected] in CASES {
-        let world = World::with_rules().await;
+        let world = World::with_rules(FeatureLevel::TRACES).await;
         world.write(updates(before)).await;
         let wrong = world.write(updates(wrong)).await;
         for write in later.split(',') {
@@ -211,7 +217,7 @@ async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_t
 #[tokio::test]
 async fn the_same_holds_for_a_write_between_plan_and_apply() {
     for case @ [before, wrong, later, expected] in CASES.iter().filter(|case| !case[2].contains(',')) {
-        let world = World::with_rules().await;
+        let world = World::with_rules(FeatureLevel::UNDO_TRACES).await;
         world.write(updates(before)).await;
         let wrong = world.write(updates(wrong)).await;
         world.write_meanwhile(updates(later)).await;
@@ -232,7 +238,7 @@ async fn an_undo_that_finds_nothing_to_do_speaks_against_a_later_one() {
         ["doc:a#viewer@user:u", "-doc:a#viewer@user:u", "doc:a#viewer@user:u", ""],
         ["", "doc:a#banned@user:u", "-doc:a#banned@user:u", "doc:a#banned@user:u"],
     ] {
-        let world = World::with_rules().await;
+        let world = World::with_rules(FeatureLevel::TRACES).await;
         world.write(updates(before)).await;
         let writes = [world.write(updates(first)).await, world.write(updates(second)).await];
         for write in writes {
@@ -330,13 +336,13 @@ async fn the_steps_of_a_deletion_do_not_speak_against_each_other() {
 
 #[tokio::test]
 async fn an_undo_obeys_the_limits_of_attributes() {
-    let world = World::with_rules().await;
+    let world = World::with_rules(FeatureLevel::UNDO_TRACES).await;
     let full: Vec<String> = (0..limits::VALUES_PER_SET).map(|n| format!("user:u#regions@string:r{n}")).collect();
     world.write(updates(&full.join(" "))).await;
     let swapped = world.write(updates("-user:u#regions@string:r0 user:u#regions@string:eu")).await;
     assert_eq!(
         world.undo(undo_of(swapped)).await,
-        results([("r0", UndoResult::Restored), ("eu", UndoResult::Deleted)])
+        results([("eu", UndoResult::Deleted), ("r0", UndoResult::Restored)])
     );
     let wrong = world.write(updates("-user:u#regions@string:r1")).await;
     world.write(updates("user:u#regions@string:uk")).await;

@@ -1,0 +1,350 @@
+//! Whether a change of a tuple gives access or takes it, under every version of the schema that counts for an undo.
+//!
+//! Invariant: whatever stays unknown counts as both, so a change that may give access is never taken for one that does not.
+
+use std::cell::RefCell;
+use std::cmp::Ordering;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use quorate_core::caveat::{CaveatContext, ValueType};
+use quorate_core::model::{
+    CaveatUse, Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, Revision, Tuple, TupleKey, limits,
+};
+use quorate_core::schema::{AttributeType, Schema};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{StoreError, TupleReader};
+use serde_json::Value as Json;
+
+use super::influence::{InfluenceGraph, Node, TypeMember};
+use super::states::stored_values;
+use crate::backend::{ReadContext, SchemaChoice};
+
+/// Limit of the texts of all different models of a store. A schema takes some thirty times the memory of its text.
+const MAX_MODEL_BYTES: usize = 16 << 20;
+const MODELS_AT_ONCE: usize = 100;
+
+/// What a change may do to somebody's access.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Effect {
+    pub(super) gives: bool,
+    pub(super) takes: bool,
+}
+
+/// One end of a change: what stands in the place of a tuple, and the state that has the other values of its set.
+pub(super) type Side<'a> = (&'a [Tuple], &'a dyn TupleReader);
+
+/// How a change moves a relation of one resource. A change between two unordered states does both.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct Shift {
+    rises: bool,
+    falls: bool,
+    /// An unknown attribute neither grants nor fails to exclude, so any value gives access.
+    becomes_known: bool,
+    becomes_unknown: bool,
+}
+
+impl Shift {
+    fn of_order(order: Option<Ordering>) -> Self {
+        Self { rises: order.is_none_or(Ordering::is_gt), falls: order.is_none_or(Ordering::is_lt), ..Self::default() }
+    }
+
+    fn of(schema: &Schema, key: &TupleKey, from: Side<'_>, to: Side<'_>) -> Result<Self, StoreError> {
+        if let Some(of) = schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()) {
+            return Self::of_attribute(of, key, from, to);
+        }
+        let ([old], [new]) = (from.0, to.0) else {
+            return Ok(Self::of_order(
+                Some(to.0.len().cmp(&from.0.len())).filter(|_| from.0.is_empty() || to.0.is_empty()),
+            ));
+        };
+        if old.key != new.key {
+            return Ok(Self::of_order(None));
+        }
+        let end = |qualifiers: &Qualifiers| qualifiers.expires_at.map_or(u64::MAX, |end| end.0);
+        let shifts = [
+            Some(end(&new.qualifiers).cmp(&end(&old.qualifiers))),
+            compare_caveats(schema, new.qualifiers.caveat.as_ref(), old.qualifiers.caveat.as_ref()),
+            // A version may ignore a tuple that it does not accept.
+            Some(schema.check_tuple(new).is_ok().cmp(&schema.check_tuple(old).is_ok())),
+        ]
+        .map(Self::of_order);
+        Ok(Self { rises: shifts.iter().any(|it| it.rises), falls: shifts.iter().any(|it| it.falls), ..Self::default() })
+    }
+
+    fn of_attribute(of: AttributeType, key: &TupleKey, from: Side<'_>, to: Side<'_>) -> Result<Self, StoreError> {
+        let is_known = |(own, state): Side<'_>| -> Result<bool, StoreError> {
+            if !of.is_set {
+                return Ok(own.len() == 1 || (own.is_empty() && of.value == ValueType::Bool));
+            }
+            let is_other = |value: &&Tuple| value.key != *key && !own.contains(value);
+            let others = stored_values(state, key)?.iter().filter(is_other).count();
+            Ok((1..=limits::VALUES_PER_SET).contains(&(others + own.len())))
+        };
+        let (was_known, is_known) = (is_known(from)?, is_known(to)?);
+        let order = match (of.value, from.0, to.0) {
+            _ if !is_known => Some(Ordering::Equal),
+            (_, from, to) if of.is_set => Some(to.len().cmp(&from.len())).filter(|order| order.is_ne()),
+            _ if !was_known => Some(Ordering::Equal),
+            (ValueType::Bool, from, to) => Some(is_true(to).cmp(&is_true(from))),
+            (ValueType::Int | ValueType::Uint, [from], [to]) => compare::<i128>(of.value, to, from),
+            (ValueType::Double, [from], [to]) => compare::<f64>(of.value, to, from),
+            _ => None,
+        };
+        Ok(Self {
+            becomes_known: is_known && !was_known,
+            becomes_unknown: was_known && !is_known,
+            ..Self::of_order(order)
+        })
+    }
+
+    fn gives_at(self, node: &Node) -> bool {
+        self.becomes_known || if node.is_negative { self.falls } else { self.rises }
+    }
+}
+
+fn is_true(values: &[Tuple]) -> bool {
+    values.iter().any(|value| value.key.subject.object.object_id.as_str() == "true")
+}
+
+fn compare<N: std::str::FromStr + PartialOrd>(of: ValueType, one: &Tuple, other: &Tuple) -> Option<Ordering> {
+    let number = |value: &Tuple| of.plain(value.key.subject.object.object_id.as_str())?.parse::<N>().ok();
+    number(one)?.partial_cmp(&number(other)?)
+}
+
+/// Greater if `one` holds wherever `other` does. Two uses of a caveat are ordered if one comparison reads the only value in
+/// which they differ.
+fn compare_caveats(schema: &Schema, one: Option<&CaveatUse>, other: Option<&CaveatUse>) -> Option<Ordering> {
+    let (Some(one), Some(other)) = (one, other) else { return Some(one.is_none().cmp(&other.is_none())) };
+    if one == other {
+        return Some(Ordering::Equal);
+    }
+    let caveat = schema.caveats.get(one.name.as_str()).filter(|_| one.name == other.name)?;
+    let [one, other] = [one, other].map(|it| CaveatContext::from_json_text(&it.context_json).ok());
+    let (one, other) = one.zip(other)?;
+    let names = one.iter().chain(other.iter()).map(|(name, _)| name);
+    let differing: HashSet<&str> = names.filter(|name| one.get(name) != other.get(name)).collect();
+    let name = differing.iter().next().filter(|_| differing.len() == 1)?;
+    let order = match (one.get(name)?, other.get(name)?) {
+        // Numbers that only rounding makes equal stay unordered.
+        (Json::Number(one), Json::Number(other)) => {
+            one.as_f64()?.partial_cmp(&other.as_f64()?).filter(|it| it.is_ne())?
+        }
+        (Json::Array(one), Json::Array(other)) if other.iter().all(|item| one.contains(item)) => Ordering::Greater,
+        (Json::Array(one), Json::Array(other)) if one.iter().all(|item| other.contains(item)) => Ordering::Less,
+        _ => return None,
+    };
+    Some(if caveat.rises_with(name)? { order } else { order.reverse() })
+}
+
+/// Which objects a change is followed to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    /// Any: the schema alone decides.
+    Schema,
+    /// Where the schema allows both effects, as for groups that can be viewers and can be banned, the stored tuples decide.
+    Tuples,
+}
+
+/// Whose access a tuple can change.
+#[derive(Clone, Copy)]
+pub(super) enum Audience<'a> {
+    One(&'a ObjectRef),
+    /// Those in the userset that is its subject.
+    Members,
+    Anybody,
+}
+
+/// What all versions say about a relation.
+#[derive(Clone, Copy, Default)]
+struct RelationUse {
+    is_attribute: bool,
+    /// A tupleset, or an attribute of resources.
+    concerns_anybody: bool,
+    permits: bool,
+    restricts: bool,
+}
+
+/// A version of the schema.
+pub(super) struct Version {
+    pub(super) schema: Arc<Schema>,
+    graph: InfluenceGraph,
+}
+
+/// The versions that a request can name, and the one that was active before the write.
+pub(super) struct Effects<'a> {
+    pub(super) versions: Vec<Version>,
+    /// The state before the write, and the present one.
+    states: [&'a dyn TupleReader; 2],
+    uses: RefCell<HashMap<TypeMember, RelationUse>>,
+}
+
+fn member_of(key: &TupleKey) -> TypeMember {
+    (key.resource.object_type.clone(), key.relation.clone())
+}
+
+impl<'a> Effects<'a> {
+    pub(super) fn new(
+        before: &ReadContext,
+        now: &ReadContext,
+        states: [&'a dyn TupleReader; 2],
+    ) -> Result<Self, Error> {
+        let mut ready = vec![now.active_schema()?, before.active_schema()?];
+        let released = now.releases().into_iter().flat_map(|releases| &releases.kept).filter(|kept| kept.released);
+        let mut others: Vec<SchemaChoice> = released.map(|kept| SchemaChoice::Kept(kept.kept_at)).collect();
+        others.extend(different_models(now)?);
+        if Mutant::UndoForgetsVersions.is_on() {
+            others.clear();
+        }
+        for version in others.into_iter().chain(now.rollout().map(|(_, version)| version)) {
+            ready.push(now.ready(version)?);
+        }
+        let mut texts = HashSet::new();
+        ready.retain(|ready| texts.insert(Arc::clone(&ready.text)));
+        let version = |schema: &Arc<Schema>| Version { schema: Arc::clone(schema), graph: InfluenceGraph::of(schema) };
+        let versions = ready.iter().map(|ready| version(ready.plan.schema())).collect();
+        Ok(Self { versions, states, uses: RefCell::default() })
+    }
+
+    fn use_of(&self, member: &TypeMember) -> Result<RelationUse, StoreError> {
+        if let Some(known) = self.uses.borrow().get(member) {
+            return Ok(*known);
+        }
+        let mut all = RelationUse::default();
+        for Version { schema, graph } in &self.versions {
+            let influence = graph.influence(member, None, &self.states)?;
+            let is_attribute = schema.attribute(member.0.as_str(), member.1.as_str()).is_some();
+            let is_relation = !is_attribute && schema.member(member.0.as_str(), member.1.as_str()).is_some();
+            all.concerns_anybody |= graph.is_tupleset(member) || (is_attribute && !graph.is_of_subjects(member));
+            all.concerns_anybody |= is_relation && self.versions.iter().any(|it| it.has_attribute(member));
+            all.is_attribute |= is_attribute;
+            all.permits |= influence.permits;
+            all.restricts |= influence.restricts;
+        }
+        self.uses.borrow_mut().insert(member.clone(), all);
+        Ok(all)
+    }
+
+    /// Whether the deletion of a tuple can give access at all.
+    pub(super) fn may_give_by_deletion(&self, key: &TupleKey) -> Result<bool, StoreError> {
+        self.use_of(&member_of(key)).map(|it| it.restricts || it.is_attribute)
+    }
+
+    pub(super) fn audience<'k>(&self, key: &'k TupleKey) -> Result<Audience<'k>, StoreError> {
+        Ok(match self.use_of(&member_of(key))? {
+            RelationUse { concerns_anybody: true, .. } => Audience::Anybody,
+            RelationUse { is_attribute: true, .. } => Audience::One(&key.resource),
+            _ if key.subject.is_wildcard() => Audience::Anybody,
+            _ if key.subject.relation.is_some() => Audience::Members,
+            _ => Audience::One(&key.subject.object),
+        })
+    }
+
+    /// The effect of a change in the place of `key`.
+    pub(super) fn of(&self, key: &TupleKey, from: Side<'_>, to: Side<'_>, by: Precision) -> Result<Effect, StoreError> {
+        let mut effect = Effect::default();
+        if from.0 == to.0 {
+            return Ok(effect);
+        }
+        let member = member_of(key);
+        let RelationUse { permits, restricts, .. } = self.use_of(&member)?;
+        let id = Some(&key.resource.object_id).filter(|_| by == Precision::Tuples && permits && restricts);
+        let mut influences = Vec::new();
+        for version in
+            self.versions.iter().filter(|it| it.schema.member(member.0.as_str(), member.1.as_str()).is_some())
+        {
+            influences.push((version, version.graph.influence(&member, id, &self.states)?));
+        }
+        // A relation that no permission excludes can be asked about itself.
+        let is_asked = !influences.iter().any(|(_, influence)| influence.restricts);
+        for (version, influence) in influences {
+            let shift = Shift::of(&version.schema, key, from, to)?;
+            let grants = influence.permits || is_asked;
+            effect.gives |= shift.becomes_known || (shift.rises && grants) || (shift.falls && influence.restricts);
+            effect.takes |= shift.becomes_unknown || (shift.falls && grants) || (shift.rises && influence.restricts);
+        }
+        Ok(effect)
+    }
+
+    /// Whether a tuple counts towards a permission that cannot be a mere step towards a ban.
+    pub(super) fn grants_outright(&self, key: &TupleKey) -> Result<bool, StoreError> {
+        for Version { graph, .. } in &self.versions {
+            for node in &graph.influence(&member_of(key), Some(&key.resource.object_id), &self.states)?.nodes {
+                if !node.is_negative && graph.is_permission(&node.member) && !self.use_of(&node.member)?.restricts {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// A change in the place of `key`, as far as it decides where it gives access under `version`.
+    pub(super) fn gain(
+        &self,
+        version: &Version,
+        key: &TupleKey,
+        from: Side<'_>,
+        to: Side<'_>,
+    ) -> Result<Option<Gain>, StoreError> {
+        let member = member_of(key);
+        if from.0 == to.0 || version.schema.member(member.0.as_str(), member.1.as_str()).is_none() {
+            return Ok(None);
+        }
+        let shift = Shift::of(&version.schema, key, from, to)?;
+        let may_give =
+            version.graph.influence(&member, None, &self.states)?.nodes.iter().any(|node| shift.gives_at(node));
+        Ok(may_give.then(|| Gain { member, id: key.resource.object_id.clone(), shift }))
+    }
+
+    /// Where somebody may get access by `gain`: permissions, and relations that are no restrictions.
+    pub(super) fn targets(&self, version: &Version, gain: &Gain) -> Result<Vec<Target>, StoreError> {
+        let influence = version.graph.influence(&gain.member, Some(&gain.id), &self.states)?;
+        let mut targets = Vec::new();
+        for node in influence.nodes.iter().filter(|node| gain.shift.gives_at(node)) {
+            let used = self.use_of(&node.member)?;
+            if version.graph.is_permission(&node.member) || !(used.restricts || used.is_attribute) {
+                targets.push((node.member.clone(), node.id.clone()));
+            }
+        }
+        Ok(targets)
+    }
+}
+
+impl Version {
+    fn has_attribute(&self, (object_type, name): &TypeMember) -> bool {
+        self.schema.attribute(object_type.as_str(), name.as_str()).is_some()
+    }
+}
+
+/// A move of one relation of one object that may give access.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Gain {
+    member: TypeMember,
+    id: ObjectId,
+    shift: Shift,
+}
+
+/// A relation or permission of one object, or of any.
+pub(super) type Target = (TypeMember, Option<ObjectId>);
+
+/// One model of the store for each different text. A request can name any.
+fn different_models(read_context: &ReadContext) -> Result<Vec<SchemaChoice>, Error> {
+    let mut texts = HashSet::new();
+    let mut bytes = 0;
+    let mut different = Vec::new();
+    let mut before = Revision::new(u64::MAX);
+    loop {
+        let models = read_context.view.metadata().models().list(before, MODELS_AT_ONCE)?;
+        let Some(oldest) = models.last() else { return Ok(different) };
+        before = oldest.schema.revision;
+        for model in models.iter().filter(|model| texts.insert(Arc::clone(&model.schema.text))) {
+            bytes += model.schema.text.len();
+            different.push(SchemaChoice::Model(model.schema.revision));
+        }
+        if bytes > MAX_MODEL_BYTES {
+            const MESSAGE: &str = "nothing was written: this store has too many different models to check an undo against \
+                                   all; read the relationships at the zookie of before, and write them again";
+            return Err(Error::new(ErrorCode::WrongState, MESSAGE));
+        }
+    }
+}

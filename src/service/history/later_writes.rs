@@ -1,0 +1,122 @@
+//! What has happened since the writes that an undo takes back, and which of it counts.
+//!
+//! A later write counts until it is taken back itself. Then neither it nor its undo counts, with all that they asked for in
+//! vain; so undoing writes newest first gives the state before them. The cluster's removal of what expired never counts.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use quorate_core::model::{Author, Revision, StoreId, TupleKey};
+use quorate_raft::{TraceSearch, TrailAction, TrailRecord};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::traces::TraceKind;
+use quorate_storage::store::{KeyValues, StoreError, ViewMetadata};
+
+/// The writes to take back: the one in `(since, through]`, or all of an operation.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UndoRange {
+    pub(super) since: Revision,
+    pub(super) through: Revision,
+    pub(super) operation: Option<u64>,
+}
+
+impl UndoRange {
+    /// Whether it has the entry at `at`, which is of this operation.
+    pub(super) fn has(self, at: Revision, operation: u64) -> bool {
+        self.since < at && at <= self.through && self.operation.is_none_or(|own| own == operation)
+    }
+}
+
+pub(super) fn previous(at: Revision) -> Revision {
+    Revision::new(at.index().saturating_sub(1))
+}
+
+pub(super) struct LaterWrites<'a> {
+    pub(super) range: UndoRange,
+    metadata: &'a dyn ViewMetadata,
+    search: TraceSearch<'a>,
+    /// The writes that are taken back, each with its first undo.
+    taken_back: BTreeMap<Revision, Revision>,
+    /// Their operations.
+    operations: HashSet<u64>,
+    /// The undos of writes after the beginning of the range, each with its write.
+    undos: BTreeMap<Revision, Revision>,
+}
+
+impl<'a> LaterWrites<'a> {
+    pub(super) fn read(
+        range: UndoRange,
+        store: StoreId,
+        metadata: &'a dyn ViewMetadata,
+        key_values: &'a dyn KeyValues,
+    ) -> Result<Self, StoreError> {
+        let search = TraceSearch { key_values, store, after: range.since };
+        let (taken_back, operations, undos) = Default::default();
+        let mut later = Self { range, metadata, search, taken_back, operations, undos };
+        // Newest first: an undo can be taken back too.
+        for undo in search.undos()?.into_iter().rev().filter(|_| !Mutant::UndosAreLaterChanges.is_on()) {
+            let is_taken_back = later.taken_back.contains_key(&undo.at) || later.operations.contains(&undo.operation);
+            if is_taken_back || range.has(undo.at, undo.operation) {
+                continue;
+            }
+            later.taken_back.insert(undo.of, undo.at);
+            if undo.of > range.since {
+                later.undos.insert(undo.at, undo.of);
+                let operation = later.operation_of(undo.of)?;
+                later.operations.extend(operation.filter(|operation| ![0, Author::MOVE].contains(operation)));
+            }
+        }
+        Ok(later)
+    }
+
+    /// `None` if the entry has no record, as one that changed nothing.
+    fn operation_of(&self, at: Revision) -> Result<Option<u64>, StoreError> {
+        Ok(self.metadata.write_record(at)?.map(|record| record.author.operation))
+    }
+
+    /// Whether the write at `at` is one of those to take back.
+    pub(super) fn is_own(&self, at: Revision) -> Result<bool, StoreError> {
+        let UndoRange { since, through, operation } = self.range;
+        Ok(since < at && at <= through && (operation.is_none() || operation == self.operation_of(at)?))
+    }
+
+    /// The undo that has taken back the write at `at`.
+    pub(super) fn undo_of(&self, at: Revision) -> Option<Revision> {
+        self.taken_back.get(&at).copied()
+    }
+
+    /// Whether the entry at `at` is an earlier part of this undo.
+    pub(super) fn is_own_undo(&self, at: Revision) -> Result<bool, StoreError> {
+        self.undos.get(&at).map_or(Ok(false), |of| self.is_own(*of))
+    }
+
+    fn is_cancelled(&self, at: Revision) -> bool {
+        self.taken_back.contains_key(&at) || self.undos.contains_key(&at)
+    }
+
+    /// Whether a change of another write, at `at`, counts.
+    pub(super) fn counts(&self, at: Revision) -> Result<bool, StoreError> {
+        if self.is_cancelled(at) {
+            return Ok(false);
+        }
+        // Only a change without a key can be the cluster's own.
+        if self.metadata.write_record(at)?.is_none_or(|record| !record.author.key.is_empty()) {
+            return Ok(true);
+        }
+        let record = TrailRecord::read(self.search.key_values, previous(at), at, 1)?.pop();
+        Ok(record.is_none_or(|(_, record)| record.action != TrailAction::Expire))
+    }
+
+    /// Those of `keys` for which a write after `after` asked in vain, each with the first such write that counts.
+    pub(super) fn traces(
+        &self,
+        kind: TraceKind,
+        keys: &BTreeSet<TupleKey>,
+        after: Revision,
+    ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
+        TraceSearch { after, ..self.search }.find(kind, keys, |at, operation| {
+            // A step that changed nothing has no undo of its own.
+            let goes_with_others = self.operations.contains(&operation) && self.operation_of(at)?.is_none();
+            Ok(!(self.range.has(at, operation) || self.is_cancelled(at) || goes_with_others))
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The reversal of one change of a write: of a tuple, or of the value of a single attribute, whichever tuple has it.
+
+use std::collections::BTreeSet;
+
+use quorate_core::model::{Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind};
+use quorate_storage::store::{ReadView, StoreError};
+
+use super::later_writes::{LaterWrites, previous};
+use super::states::stored_values;
+use super::undo::{UndoResult, Undone};
+
+/// What stands in one place at several times. Each list has at most one tuple, unless an attribute has several values.
+pub(super) struct Reversal {
+    /// The updates of the write in this place.
+    updates: Vec<TupleUpdate>,
+    pub(super) is_single: bool,
+    /// Before the write, unless it has expired by now.
+    pub(super) before: Vec<Tuple>,
+    /// As the write left it.
+    pub(super) written: Vec<Tuple>,
+    pub(super) current: Vec<Tuple>,
+    /// After the undo.
+    pub(super) target: Vec<Tuple>,
+    /// Why `target` is not `before`.
+    pub(super) obstacle: Option<UndoResult>,
+    /// Whether a later write that counts has changed it.
+    pub(super) is_changed_since: bool,
+    /// The undo that has taken back the write that `before` is from.
+    pub(super) revoked_by: Option<Revision>,
+    /// Whether access that the write gave remains after the undo.
+    pub(super) remains: bool,
+}
+
+/// Reads reversals from history.
+pub(super) struct ReversalReader<'a> {
+    pub(super) before: &'a dyn ReadView,
+    pub(super) view: &'a dyn ReadView,
+    pub(super) later: &'a LaterWrites<'a>,
+    pub(super) now: TimestampMs,
+}
+
+impl ReversalReader<'_> {
+    /// The reversal of `updates` of the write at `at`, which are not empty; `None` if a later write of the operation decides.
+    pub(super) fn read(
+        &self,
+        at: Revision,
+        updates: Vec<TupleUpdate>,
+        is_single: bool,
+    ) -> Result<Option<Reversal>, StoreError> {
+        let key = &updates[0].tuple.key;
+        let mut keys: BTreeSet<TupleKey> = updates.iter().map(|update| update.tuple.key.clone()).collect();
+        for view in [self.before, self.view].into_iter().filter(|_| is_single) {
+            keys.extend(stored_values(&*view.tuples(), key)?.into_iter().map(|value| value.key));
+        }
+        let changes = self.changes(key, is_single)?;
+        let mut is_changed_since = false;
+        for &later in changes.iter().filter(|later| **later > at) {
+            if self.later.is_own(later)? {
+                return Ok(None);
+            }
+            is_changed_since = is_changed_since || self.later.counts(later)?;
+        }
+        let mut first = at;
+        for &earlier in changes.range(..at).rev() {
+            if self.later.is_own(earlier)? {
+                first = earlier;
+            } else if self.later.counts(earlier)? {
+                break;
+            }
+        }
+        let (mut before, origin) = self.state(&keys, previous(first))?;
+        let (mut current, _) = self.state(&keys, self.view.revision())?;
+        for tuples in [&mut before, &mut current] {
+            tuples.retain(|tuple| !tuple.qualifiers.expired(self.now));
+        }
+        Ok(Some(Reversal {
+            written: self.state(&keys, at)?.0,
+            updates,
+            is_single,
+            target: before.clone(),
+            before,
+            current,
+            obstacle: None,
+            is_changed_since,
+            revoked_by: self.later.undo_of(origin),
+            remains: false,
+        }))
+    }
+
+    /// The entries since the beginning of the range that have changed the place of `key`.
+    fn changes(&self, key: &TupleKey, is_single: bool) -> Result<BTreeSet<Revision>, StoreError> {
+        let (metadata, since) = (self.view.metadata(), self.later.range.since);
+        if is_single {
+            return metadata.relation_changes(&key.resource, &key.relation, since);
+        }
+        let mut changes = BTreeSet::new();
+        let mut through = self.view.revision();
+        while let Some((at, _)) = metadata.last_change(key, through)?.filter(|(at, _)| *at > since) {
+            changes.insert(at);
+            through = previous(at);
+        }
+        Ok(changes)
+    }
+
+    /// Those of `keys` that stood at a revision, and the last known entry that had changed any of `keys`.
+    fn state(&self, keys: &BTreeSet<TupleKey>, at: Revision) -> Result<(Vec<Tuple>, Revision), StoreError> {
+        let mut tuples = Vec::new();
+        let mut origin = Revision::ZERO;
+        for key in keys {
+            let (changed_at, qualifiers) = self.view.metadata().last_change(key, at)?.unwrap_or_default();
+            tuples.extend(qualifiers.map(|qualifiers| Tuple { key: key.clone(), qualifiers }));
+            origin = origin.max(changed_at);
+        }
+        Ok((tuples, origin))
+    }
+}
+
+fn find<'t>(tuples: &'t [Tuple], key: &TupleKey) -> Option<&'t Tuple> {
+    tuples.iter().find(|tuple| tuple.key == *key)
+}
+
+impl Reversal {
+    pub(super) fn key(&self) -> &TupleKey {
+        &self.updates[0].tuple.key
+    }
+
+    pub(super) fn changes(&self) -> bool {
+        self.target != self.current
+    }
+
+    /// Leaves what stands.
+    pub(super) fn leave(&mut self, why: UndoResult) {
+        self.target.clone_from(&self.current);
+        self.obstacle = Some(why);
+    }
+
+    /// What becomes of each tuple: of those of the write, and of other values that go or still give access.
+    pub(super) fn results(&self) -> Vec<Undone> {
+        let others = self.before.iter().chain(self.current.iter().filter(|_| self.changes() || self.remains));
+        let mut results: Vec<Undone> = Vec::new();
+        for tuple in self.updates.iter().map(|update| &update.tuple).chain(others) {
+            if results.iter().any(|undone| undone.tuple.key == tuple.key) {
+                continue;
+            }
+            let [before, current, target] = [&self.before, &self.current, &self.target].map(|it| find(it, &tuple.key));
+            let result = match (&self.obstacle, target) {
+                (_, Some(_)) if target != current => UndoResult::Restored,
+                (_, None) if target != current => UndoResult::Deleted,
+                (Some(obstacle), _) if before != current => obstacle.clone(),
+                _ => UndoResult::AsBefore,
+            };
+            let remains = self.remains && target != before && (target.is_some() || self.target.is_empty());
+            results.push(Undone { tuple: before.unwrap_or(tuple).clone(), result, remains });
+        }
+        results
+    }
+
+    /// Updates that change nothing, where a later write has done the work of the undo. Their traces keep an undo of that
+    /// write from bringing back what this one did.
+    pub(super) fn idle_updates(&self) -> impl Iterator<Item = TupleUpdate> {
+        self.updates.iter().filter(|_| self.is_changed_since).filter_map(|TupleUpdate { kind, tuple }| {
+            match find(&self.current, &tuple.key) {
+                None if *kind != UpdateKind::Delete => {
+                    Some(TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(tuple.key.clone()) })
+                }
+                Some(stored) if self.before.contains(stored) => {
+                    Some(TupleUpdate { kind: UpdateKind::Touch, tuple: stored.clone() })
+                }
+                Some(_) | None => None,
+            }
+        })
+    }
+}
