@@ -14,7 +14,7 @@ pub(super) const CONFIRM_EXAMPLES: &str = "\
 Examples:
   quorate cluster confirm-time --endpoint node-1:50051
 
-A node whose clock jumps goes on with the time from before for an hour, and `quorate cluster status` warns of it. If the new \
+A node whose clock jumps takes both times for possible for an hour, and `quorate cluster status` warns of it. If the new \
 time is right, this command ends the wait on every member whose clock agrees with that of the node that you ask. \
 Relationships and suspensions then end by the new time.";
 
