@@ -264,6 +264,8 @@ async fn a_restore_hides_no_forgery() {
     cluster.leader().await;
     done(&cluster, &grant("bob")).await;
     done(&cluster, &grant("tom")).await;
+    // The restored node tells its address, and a copy from before that would end early.
+    trail_with(&folder.path().join("trail0"), r#""event":"members""#).await;
     let trail = trail_with(&folder.path().join("trail0"), "user:tom").await;
     let found = audit(&format!("search {home}/trail0 --subject user:kim")).await;
     assert!(found.out.contains("delete ") && found.err.contains("were lost then"), "{found:?}");
