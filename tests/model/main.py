@@ -17,11 +17,14 @@ from world import World
 
 SHRINKING_SECONDS = 300
 
-# One for each rule, with the ways in which it may show.
+# At least one for each rule, with the ways in which it may show.
 MUTANTS = {
     "leaver-forgets-names": ["suspensions"],
     "failed-row-gives-nothing": ["relationships"],
-    "undo-ignores-traces": ["relationships"],
+    "undo-ignores-traces": ["an undo ignores a revocation"],
+    "undo-ignores-later-grants": ["an undo lets somebody in"],
+    "undo-forgets-versions": ["an undo ignores a revocation", "an undo lets somebody in", "an undo leaves too much", "an undo is silent about what remains"],
+    "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
 }

@@ -1,30 +1,36 @@
 """Who should have what: the five rules of docs/internals/invariants.md, said plainly. Knows no process and no protocol.
 
-Relationships are texts such as `document:d1#viewer@user:ann`.
+Relationships are texts such as `document:d1#viewer@user:ann`, perhaps with one of `QUALIFIERS`. `undo_rules.py` judges an undo.
 """
 
+import functools
 import math
 from dataclasses import dataclass, field
 
-from schema import DOCUMENTS, PEOPLE, PERMISSIONS, STRANGER
+from schema import AMOUNT, DOCUMENTS, PEOPLE, PERMISSIONS, QUALIFIERS, STRANGER
 
 SINGLE_VALUED = ("#clearance", "#level", "#region")
-ATTRIBUTES = (*SINGLE_VALUED, "#regions")
 FOREVER = math.inf
+# Amounts and years on each side of each limit in `QUALIFIERS`.
+CIRCUMSTANCES = [(amount, year) for amount in [50, AMOUNT, 5000] for year in [0, 2850, 2950]]
 
 Question = tuple[str, str, str]  # document, permission, person
 QUESTIONS: list[Question] = [(d, permission, p) for d in DOCUMENTS for permission in PERMISSIONS for p in [*PEOPLE, STRANGER]]
 
 
+def unqualified(relationship: str) -> str:
+    return relationship.partition("[")[0]
+
+
 def slot(relationship: str) -> str:
-    """What a write replaces: an attribute with one value, or else the relationship itself."""
+    """What a write replaces: an attribute with one value, or else the relationship with any qualifier."""
     relation = relationship.partition("@")[0]
-    return relation if relation.endswith(SINGLE_VALUED) else relationship
+    return relation if relation.endswith(SINGLE_VALUED) else unqualified(relationship)
 
 
 def matches(selector: dict[str, str], relationship: str) -> bool:
     """Whether a filter, whose keys are the flags of `relationship delete`, selects the relationship."""
-    relation, _, subject = relationship.partition("@")
+    relation, _, subject = unqualified(relationship).partition("@")
     resource, _, name = relation.partition("#")
     resource_type, _, resource_id = resource.partition(":")
     subject_type, _, subject_id = subject.partition("#")[0].partition(":")
@@ -32,26 +38,74 @@ def matches(selector: dict[str, str], relationship: str) -> bool:
     return selector.items() <= {**parts, "subject-type": subject_type, "subject-id": subject_id}.items()
 
 
-def documents_of(relation: str, members: str, stored: set[str]) -> set[str]:
-    """The documents whose `relation` has the members of a group, also through another group."""
-    holders = {relationship.partition("@")[0] for relationship in stored if relationship.endswith(f"@{members}")}
-    through_groups = (documents_of(relation, holder, stored) for holder in holders if holder.startswith("group:"))
-    return {holder.partition("#")[0] for holder in holders if holder.endswith(f"#{relation}")}.union(*through_groups)
+def holds_under(stored: set[str], amount: int, year: int) -> frozenset[str]:
+    """The relationships that count for this amount in this year, without their qualifiers."""
+    qualifiers = ((unqualified(it), it.removeprefix(unqualified(it))) for it in stored)
+    return frozenset(plain for plain, qualifier in qualifiers if not qualifier or QUALIFIERS[qualifier](amount, year))
+
+
+def allowed_by(stored: set[str], variant: str, amount: int = AMOUNT, year: int = 0) -> frozenset[Question]:
+    return allowed_by_plain(holds_under(stored, amount, year), variant)
+
+
+@functools.lru_cache(maxsize=4096)
+def allowed_by_plain(stored: frozenset[str], variant: str) -> frozenset[Question]:
+    return frozenset(question for question in QUESTIONS if allows(stored, variant, question))
+
+
+def allows(stored: frozenset[str], variant: str, question: Question) -> bool:
+    document, permission, person = question
+    names = [f"user:{person}"] + ([] if variant == "private" else ["user:*"])
+
+    def subjects(relation: str) -> list[str]:
+        return [relationship.partition("@")[2] for relationship in stored if relationship.startswith(f"{relation}@")]
+
+    def values(attribute: str) -> list[str]:
+        return [subject.partition(":")[2] for subject in subjects(attribute)]
+
+    def holds(relation: str) -> bool:
+        return any(subject in names or holds(subject) for subject in subjects(relation))
+
+    is_viewer = holds(f"document:{document}#viewer")
+    if variant != "unbanned" and holds(f"document:{document}#banned"):
+        return False
+    if permission == "edit":
+        return is_viewer and values(f"user:{person}#title") == ["chief"]
+    if variant == "cleared":
+        needed = values(f"document:{document}#level")
+        is_viewer &= any(int(have) >= int(need) for have in values(f"user:{person}#clearance") for need in needed)
+    if variant in ("regional", "embargoed"):
+        # Without a region, or with an empty set, the call is unknown, which neither grants nor fails to exclude.
+        regions = values(f"user:{person}#regions")
+        calls = [region in regions for region in values(f"document:{document}#region") if regions]
+        is_viewer &= calls == [variant == "regional"]
+    is_shut_out = holds(f"document:{document}#barred") or "true" in values(f"user:{person}#blocked")
+    return (is_viewer or holds(f"document:{document}#owner")) and not is_shut_out
 
 
 @dataclass
 class Write:
     """What a write changed, and all that it asked for."""
 
-    before: set[str]
-    created: set[str]
-    deleted: set[str]
+    before: set[str]  # with what sources gave
+    after: set[str]
+    changed: set[str]  # slots
     touches: list[str]
     deletions: list[str]
-    selector: dict[str, str] | None
+    selector: dict[str, str] | None = None
+    has_lapsed: bool = False
+    undoes: int | None = None
 
     def asks_to_delete(self, relationship: str) -> bool:
-        return relationship in self.deletions or (self.selector is not None and matches(self.selector, relationship))
+        is_named = unqualified(relationship) in map(unqualified, self.deletions)
+        return is_named or (self.selector is not None and matches(self.selector, relationship))
+
+    def speaks_against(self, old: set[str], new: set[str]) -> bool:
+        """Whether it revokes what an undo would restore, or confirms what that would replace."""
+        return any(map(self.asks_to_delete, old)) or not new.isdisjoint(self.touches)
+
+    def mentions(self, relationship: str) -> bool:
+        return slot(relationship) in {*self.changed, *map(slot, self.touches + self.deletions)} or self.asks_to_delete(relationship)
 
 
 @dataclass
@@ -94,6 +148,7 @@ class Account:
 class Model:
     naming: str
     variant: str = "plain"
+    released: dict[str, str] = field(default_factory=dict)  # the variant of each version
     written: set[str] = field(default_factory=set)
     writes: list[Write] = field(default_factory=list)
     rows: dict[str, Row] = field(default_factory=dict)
@@ -102,68 +157,34 @@ class Model:
     # By person, origin, and whether it is for all stores: the end, in seconds since 1970.
     suspensions: dict[tuple[str, str, bool], float] = field(default_factory=dict)
 
-    def write(self, touches: list[str], deletions: list[str], selector: dict[str, str] | None = None) -> None:
-        before = self.written
-        write = Write(before, set(), set(), touches, deletions, selector)
-        self.written = {relationship for relationship in before if not write.asks_to_delete(relationship)}
+    def write(self, touches: list[str], deletions: list[str], selector: dict[str, str] | None = None) -> Write:
+        write = Write(self.relationships(), set(), set(), touches, deletions, selector)
+        self.written = {relationship for relationship in self.written if not write.asks_to_delete(relationship)}
         for touch in touches:
             self.written = {relationship for relationship in self.written if slot(relationship) != slot(touch)} | {touch}
-        write.created = self.written - before
-        write.deleted = before - self.written
+        write.after = self.relationships()
+        write.changed = set(map(slot, write.before ^ write.after))
         self.writes.append(write)
+        return write
 
     def lapse(self, relationship: str) -> None:
         """A touch with an end, which has passed. It is a change even if nothing stood before, but asks for no deletion."""
-        self.writes.append(Write(self.written, set(), {relationship}, [], [], None))
-        self.written = self.written - {relationship}
+        write = self.write([], [relationship])
+        write.changed, write.deletions, write.has_lapsed = {relationship}, [], True
 
-    def accepts(self, relationship: str) -> bool:
-        return self.variant != "private" or not relationship.endswith(":*")
+    def accepts(self, relationship: str, variant: str | None = None) -> bool:
+        if (variant or self.variant) == "unconditional":
+            return not ("#banned@" in relationship and "[over" in relationship)
+        return (variant or self.variant) != "private" or not relationship.endswith(":*")
 
-    def undo(self, index: int, actual: set[str]) -> None:
-        """Takes a write back. `actual` is what the cluster stores afterwards: for a value, the rules allow several outcomes."""
-        write = self.writes[index]
-        later = self.writes[index + 1 :]
-        changed_since = {slot(relationship) for other in later for relationship in other.created | other.deleted}
-        # What a later write has taken back already is asked for again.
-        touches = write.deleted & self.written
-        deletions = write.created - self.written
-        for changed in {slot(relationship) for relationship in write.created | write.deleted} - changed_since:
-            old = {relationship for relationship in write.deleted if slot(relationship) == changed}
-            new = {relationship for relationship in write.created if slot(relationship) == changed}
-            is_revoked = any(other.asks_to_delete(relationship) for other in later for relationship in old)
-            is_confirmed = any(relationship in other.touches for other in later for relationship in new)
-            if not (is_revoked or is_confirmed):
-                outcome = old
-            elif changed.partition("@")[0].endswith(ATTRIBUTES):
-                outcome = self.safe_value(old, new, actual)
-            elif changed.startswith("group:"):
-                outcome = old | new if self.is_ban(changed.partition("@")[0], write, is_restored=bool(old)) else set()
-            else:
-                outcome = old | new if "#banned" in changed else set()
-            if all(map(self.accepts, outcome)):
-                touches |= outcome - new
-                deletions |= new - outcome
-        self.write(sorted(touches), sorted(deletions))
-
-    def is_ban(self, members: str, write: Write, is_restored: bool) -> bool:
-        """Whether a membership counts as a ban. One that also grants is never restored, and goes where that takes access."""
-        states = [write.before, self.written]
-        if is_restored:
-            both = write.before | self.written
-            return bool(documents_of("banned", members, both)) and not documents_of("viewer", members, both)
-        is_grant = all(documents_of("viewer", members, state) - documents_of("banned", members, state) for state in states)
-        return bool(documents_of("banned", members, self.written)) and not is_grant
-
-    def safe_value(self, old: set[str], new: set[str], actual: set[str]) -> set[str]:
-        """The cluster's choice, if it allows no more than either value does; otherwise another, so that the two differ."""
-        others = actual - old - new
-
-        def allowed_with(value: set[str]) -> set[Question]:
-            return {question for question in QUESTIONS if self.allows(others | value, question)}
-
-        limit = allowed_with(old) & allowed_with(new)
-        return next(value for value in [actual & (old | new), new, old, set()] if allowed_with(value) <= limit)
+    def undo(self, index: int, result: set[str]) -> None:
+        """Records an undo that has left `result`. What a later write has taken back already is asked for again."""
+        undone = self.writes[index]
+        current = self.relationships()
+        touches = result - current | (undone.before - undone.after) & result
+        kept = set(map(unqualified, result))
+        deletions = {it for it in current | (undone.after - undone.before) if unqualified(it) not in kept}
+        self.write(sorted(touches), sorted(deletions)).undoes = index
 
     def suspend(self, suspension: tuple[str, str, bool], until: float, may_resume: bool) -> None:
         self.suspensions[suspension] = until if may_resume else max(until, self.suspensions.get(suspension, 0))
@@ -191,35 +212,6 @@ class Model:
             stored |= {f"role:{role}#holder@user:{subject}" for role in account.roles}
         return stored
 
-    def allowed(self) -> set[Question]:
-        stored = self.relationships()
+    def allowed(self, variant: str | None = None) -> set[Question]:
         suspended = {person for person, _ in self.suspension_ends()}
-        return {question for question in QUESTIONS if question[2] not in suspended and self.allows(stored, question)}
-
-    def allows(self, stored: set[str], question: Question) -> bool:
-        document, permission, person = question
-
-        def subjects(relation: str) -> list[str]:
-            return [relationship.partition("@")[2] for relationship in stored if relationship.startswith(f"{relation}@")]
-
-        def values(attribute: str) -> list[str]:
-            return [subject.partition(":")[2] for subject in subjects(attribute)]
-
-        def holds(relation: str) -> bool:
-            return any(subject in (f"user:{person}", "user:*") or holds(subject) for subject in subjects(relation))
-
-        is_viewer = holds(f"document:{document}#viewer")
-        if holds(f"document:{document}#banned"):
-            return False
-        if permission == "edit":
-            return is_viewer and values(f"user:{person}#title") == ["chief"]
-        if self.variant == "cleared":
-            needed = values(f"document:{document}#level")
-            is_viewer &= any(int(have) >= int(need) for have in values(f"user:{person}#clearance") for need in needed)
-        if self.variant in ("regional", "embargoed"):
-            # Without a region, or with an empty set, the call is unknown, which neither grants nor fails to exclude.
-            regions = values(f"user:{person}#regions")
-            calls = [region in regions for region in values(f"document:{document}#region") if regions]
-            is_viewer &= calls == [self.variant == "regional"]
-        is_shut_out = holds(f"document:{document}#barred") or "true" in values(f"user:{person}#blocked")
-        return (is_viewer or holds(f"document:{document}#owner")) and not is_shut_out
+        return {question for question in allowed_by(self.relationships(), variant or self.variant) if question[2] not in suspended}

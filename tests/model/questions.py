@@ -1,13 +1,15 @@
 """Every way of asking a cluster, each compared with the model."""
 
+import json
 from datetime import datetime
 
-from model import FOREVER, QUESTIONS, Model, Question
-from schema import DOCUMENTS, PEOPLE, STRANGER
+from model import FOREVER, QUESTIONS, Model, Question, unqualified
+from schema import CONTEXT, DOCUMENTS, PEOPLE, STRANGER
 from servers import KEY, Cluster, Json, Violation, request
 
 FULL = {"fullyConsistent": True}
 EVERYBODY = {*PEOPLE, STRANGER}
+CONTEXT_FLAG = f"--context={json.dumps(CONTEXT)}"
 
 
 def compare(way: str, actual: set[Json], expected: set[Json]) -> None:
@@ -21,35 +23,43 @@ def reference(text: str) -> Json:
 
 
 def relationship_message(text: str) -> Json:
-    relation, _, subject = text.partition("@")
+    relation, _, subject = unqualified(text).partition("@")
     resource, _, name = relation.partition("#")
     subject, _, subject_relation = subject.partition("#")
     subject_message = {"object": reference(subject), "optionalRelation": subject_relation}
-    return {"resource": reference(resource), "relation": name, "subject": subject_message}
+    message = {"resource": reference(resource), "relation": name, "subject": subject_message}
+    qualifier, _, value = text.removeprefix(unqualified(text))[1:-1].partition(":")
+    if qualifier == "expiration":
+        message["optionalExpiresAt"] = value
+    elif qualifier:
+        message["optionalCaveat"] = {"caveatName": qualifier, "context": json.loads(value)}
+    return message
 
 
 def check_item(document: str, permission: str, person: str) -> Json:
     subject = {"object": reference(f"user:{person}")}
-    return {"resource": reference(f"document:{document}"), "permission": permission, "subject": subject}
+    return {"resource": reference(f"document:{document}"), "permission": permission, "subject": subject, "context": CONTEXT}
 
 
 def stored_relationships(cluster: Cluster) -> set[str]:
     def text(message: Json) -> str:
         resource = "{objectType}:{objectId}".format_map(message["resource"])
         subject = "{objectType}:{objectId}".format_map(message["subject"]["object"])
-        return f"{resource}#{message['relation']}@{subject}#{message['subject']['optionalRelation']}".removesuffix("#")
+        plain = f"{resource}#{message['relation']}@{subject}#{message['subject']['optionalRelation']}".removesuffix("#")
+        if caveat := message.get("optionalCaveat"):
+            return f'{plain}[{caveat["caveatName"]}:{{"limit":{int(caveat["context"]["limit"])}}}]'
+        return f"{plain}[expiration:{end}]" if (end := message.get("optionalExpiresAt")) else plain
 
     batches = cluster.call("/v1/relationships/exportbulk", {"consistency": FULL})
     return {text(message) for batch in batches for message in batch["relationships"]}
 
 
-def bulk_check(cluster: Cluster, at: str | None = None) -> tuple[set[Question] | None, Json]:
+def bulk_check(cluster: Cluster, at: str | None = None, version: str | None = None) -> tuple[set[Question] | None, Json]:
     """What is allowed, now or at a time, and the whole answer; `None` if the call is refused."""
     items = [check_item(*question) for question in QUESTIONS]
     body = {"items": items} if at else {"items": items, "consistency": FULL}
-    status, [answer] = cluster.try_call(
-        "/v1/permissions/checkbulk", body, {"quorate-at": at, "quorate-past": "true"} if at else {}
-    )
+    headers = {"quorate-at": at, "quorate-past": "true"} if at else {"quorate-schema-version": version} if version else {}
+    status, [answer] = cluster.try_call("/v1/permissions/checkbulk", body, headers)
     if status != 200 or any("item" not in pair for pair in answer["pairs"]):
         return None, answer
     decisions = zip(QUESTIONS, answer["pairs"], strict=True)
@@ -74,6 +84,14 @@ def compare_state(cluster: Cluster, model: Model) -> str:
     return str(answer["checkedAt"]["token"])
 
 
+def compare_versions(cluster: Cluster, model: Model) -> None:
+    for version, variant in model.released.items():
+        allowed, answer = bulk_check(cluster, version=version)
+        if allowed is None:
+            raise Violation("checks under a released version failed", str(answer))
+        compare("checks under a released version", allowed, model.allowed(variant))
+
+
 def compare_second_store(cluster: Cluster, model: Model) -> None:
     body = {"items": [check_item("d1", "view", person) for person in PEOPLE], "consistency": FULL}
     pairs = zip(PEOPLE, cluster.call("/v1/permissions/checkbulk", body, {"quorate-store": "open"})[0]["pairs"], strict=True)
@@ -90,7 +108,7 @@ def ask_authzen(place: str, port: int, headers: dict[str, str], path: str, body:
 
 def evaluation(document: str, permission: str, person: str) -> Json:
     resource = {"type": "document", "id": document}
-    return {"resource": resource, "action": {"name": permission}, "subject": {"type": "user", "id": person}}
+    return {"resource": resource, "action": {"name": permission}, "subject": {"type": "user", "id": person}, "context": CONTEXT}
 
 
 def compare_evaluations(place: str, port: int, headers: dict[str, str], expected: set[Question]) -> None:
@@ -113,11 +131,11 @@ class Lists:
         subject = {"object": reference(f"user:{self.person}")}
         body = {"resourceObjectType": "document", "permission": self.permission, "subject": subject, "optionalLimit": 1}
         documents = set()
-        while page := self.cluster.call("/v1/permissions/resources", {**body, "consistency": FULL}):
+        while page := self.cluster.call("/v1/permissions/resources", {**body, "consistency": FULL, "context": CONTEXT}):
             documents.add(page[0]["resourceObjectId"])
             body["optionalCursor"] = page[0]["afterResultCursor"]
         compare("resources at the node", documents, self.documents)
-        question = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user"}
+        question = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user", "context": CONTEXT}
         people: set[str] = set()
         for found in self.cluster.call(
             "/v1/permissions/subjects", {**question, "permission": self.permission, "consistency": FULL}
@@ -130,7 +148,7 @@ class Lists:
     def compare_at_edge(self) -> None:
         self.compare_authzen("edge", self.cluster.edge_port, {})
         lookup = ["permission", "lookup-resources", "document", self.permission, f"user:{self.person}", "--limit=2"]
-        lookup.append(f"--endpoint=127.0.0.1:{self.cluster.edge_port}")
+        lookup += [CONTEXT_FLAG, f"--endpoint=127.0.0.1:{self.cluster.edge_port}"]
         found = self.cluster.run(*lookup)
         if len(found) >= 2:
             found += self.cluster.run(*lookup, f"--cursor={found[-1]['cursor']}")
@@ -151,5 +169,6 @@ class Lists:
             compare(f"AuthZEN's search for a {searched} at the {place}", found, expected)
 
     def compare_review(self) -> None:
-        review = self.cluster.run("permission", "review", f"--subject=user:{self.person}", f"--permission={self.permission}")
+        flags = [f"--subject=user:{self.person}", f"--permission={self.permission}", CONTEXT_FLAG]
+        review = self.cluster.run("permission", "review", *flags)
         compare("review", {line["resource"].removeprefix("document:") for line in review}, self.documents)

@@ -1,5 +1,7 @@
 """The schemas and mappings of the model test, and the objects that it speaks of."""
 
+from collections.abc import Callable
+
 PEOPLE = ["ann", "bob", "eve", "tom"]
 STRANGER = "zoe"  # nothing ever names her
 DOCUMENTS = ["d1", "d2", "d3"]
@@ -9,21 +11,36 @@ ROLES = ["admin", "clerk"]
 REGIONS = ["eu", "uk", "us"]
 PERMISSIONS = ["view", "edit"]
 
-# `Model.allows` says the same in Python.
+AMOUNT = 500  # the context of all questions
+CONTEXT = {"amount": AMOUNT}
+# What can follow a grant or a ban of one person, and for which amounts and years it then holds.
+QUALIFIERS: dict[str, Callable[[int, int], bool]] = {
+    '[over:{"limit":100}]': lambda amount, _: amount > 100,
+    '[over:{"limit":1000}]': lambda amount, _: amount > 1000,
+    "[expiration:2800-01-01T00:00:00Z]": lambda _, year: year < 2800,
+    "[expiration:2900-01-01T00:00:00Z]": lambda _, year: year < 2900,
+}
+
+# `allows` in `model.py` says the same in Python.
 VIEWS = {
     "plain": "viewer",
     "cleared": "viewer & cleared(subject.clearance, level)",
     "regional": "viewer & among(region, subject.regions)",
     "embargoed": "viewer - among(region, subject.regions)",
     "private": "viewer",  # and no wildcard
+    "unconditional": "viewer",  # and no ban with a caveat
+    "unbanned": "viewer",  # and no permission reads the bans
 }
 
 
 def schema_text(variant: str) -> str:
     wildcard = "" if variant == "private" else " | user:*"
+    conditional = "" if variant == "unconditional" else " | user with over"
+    banned = "nil" if variant == "unbanned" else "banned"
     return f"""use attributes
 use expiration
 caveat cleared(have int, need int) {{ have >= need }}
+caveat over(amount int, limit int) {{ amount > limit }}
 caveat among(one string, all list<string>) {{ one in all }}
 definition user {{
     attribute clearance: int
@@ -35,14 +52,14 @@ definition team {{ relation member: user }}
 definition group {{ relation member: user | group#member }}
 definition role {{ relation holder: user }}
 definition document {{
-    relation viewer: user | user with expiration | group#member | team#member | role#holder{wildcard}
-    relation banned: user | user with expiration | group#member | team#member
+    relation viewer: user | user with expiration | user with over | group#member | team#member | role#holder{wildcard}
+    relation banned: user | user with expiration | group#member | team#member{conditional}
     relation owner: user
     relation barred: user
     attribute level: int
     attribute region: string
-    permission view = ((({VIEWS[variant]}) + owner) - (banned + barred)) - subject.blocked
-    permission edit = (viewer & among(subject.title, ["chief"])) - banned
+    permission view = ((({VIEWS[variant]}) + owner) - ({banned} + barred)) - subject.blocked
+    permission edit = (viewer & among(subject.title, ["chief"])) - {banned}
 }}
 """
 

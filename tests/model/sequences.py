@@ -5,8 +5,9 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from model import unqualified
 from providers import CHANGES
-from schema import DOCUMENTS, GROUPS, PEOPLE, REGIONS, ROLES, TEAMS, VIEWS
+from schema import DOCUMENTS, GROUPS, PEOPLE, QUALIFIERS, REGIONS, ROLES, TEAMS, VIEWS
 
 Step = list[Any]
 
@@ -20,7 +21,7 @@ class Generator:
         """Often one of the last few: writes must meet for undo to be tried."""
         choose = self.random.choice
         if self.recent and self.random.random() < 0.5:
-            return choose(self.recent[-4:])
+            return self.varied(choose(self.recent[-4:]))
         document = f"document:{choose(DOCUMENTS)}"
         person = f"user:{choose(PEOPLE)}"
         team = f"team:{choose(TEAMS)}#member"
@@ -35,14 +36,22 @@ class Generator:
         ]
         ban = f"{document}#banned@{choose([person, person, group, team])}"
         self.recent.append(choose([viewer] * 5 + [ban, member] * 2 + values))
-        return self.recent[-1]
+        return self.varied(self.recent[-1])
+
+    def varied(self, relationship: str) -> str:
+        """The same with any qualifier, if it can have one; or another value of the same number."""
+        plain = unqualified(relationship)
+        if "@int:" in plain:
+            return plain[:-1] + self.random.choice("123")
+        is_personal = plain.startswith("document:") and plain.partition("@user:")[2] in PEOPLE
+        return plain + self.random.choice(["", "", "", *QUALIFIERS]) if is_personal else plain
 
     def relationships(self, max_count: int) -> list[str]:
         return [self.relationship() for _ in range(self.random.randint(1, max_count))]
 
     def selector(self, relationship: str) -> dict[str, str]:
         """Names a relation, so that the filter meets nothing that a source owns."""
-        relation, _, subject = relationship.partition("@")
+        relation, _, subject = unqualified(relationship).partition("@")
         resource, _, name = relation.partition("#")
         resource_type, _, resource_id = resource.partition(":")
         subject_type, _, subject_id = subject.partition("#")[0].partition(":")
@@ -69,6 +78,35 @@ class Generator:
         again: Step = ["write", [], part] if self.random.random() < 0.5 else ["delete_by_filter", self.selector(part[0])]
         return [["write", relationships, []], ["write", [], relationships], again, ["undo", 1]]
 
+    def in_turn(self) -> list[Step]:
+        """Several writes in the same places, perhaps repeated, and their undos, newest first."""
+        places = self.relationships(3)
+        writes: list[Step] = []
+        for _ in range(self.random.randint(2, 3)):
+            varied = [self.varied(place) for place in places]
+            cut = self.random.randint(0, len(varied))
+            writes += [["write", varied[:cut], varied[cut:]]] * self.random.choice([1, 1, 2])
+        return writes + [["undo", 2 * turn] for turn in range(len(writes))]
+
+    def outweighed(self) -> list[Step]:
+        """A grant and the ban that outweighs it; one of them is changed by mistake, and the other one, or the schema, later."""
+        choose = self.random.choice
+        document, person, group = f"document:{choose(DOCUMENTS)}", f"user:{choose(PEOPLE)}", f"group:{choose(GROUPS)}#member"
+        grant, ban = (self.varied(f"{document}#{name}@{choose([person, person, group])}") for name in ["viewer", "banned"])
+        member = f"{group}@{person}"
+        both: Step = ["write", [grant, ban, member], []]
+        story: list[Step] = choose(
+            [
+                [both, ["write", [], [grant]], ["write", [], [ban]]],
+                [both, ["write", [], [grant]], ["write", [self.varied(ban)], [member]]],
+                [["write", [member], [grant, ban]], ["write", [ban], []], ["write", [grant], []]],
+                [both, ["write", [], [grant, ban]], ["write_schema", "unconditional"], ["write", [member], []]],
+                [both, ["write", [], [ban]], ["release"], ["write_schema", "unbanned"], both, both],
+                [both, ["write", [], [grant, ban]], ["write", [], [unqualified(ban)]], ["undo", 1], ["lapse", f"{document}#banned@{person}"]],
+            ]
+        )
+        return [["write_schema", "plain"], *story, ["undo", 0 if story[-1][0] == "lapse" else 1]]
+
     def steps(self) -> list[Step]:
         """One step, or the few of an accident, another write, and the undo of the accident."""
         choose = self.random.choice
@@ -86,6 +124,8 @@ class Generator:
             (10, lambda: [choose(writes)()]),
             (6, lambda: [choose(writes)(), choose(writes)(), ["undo", 1]]),
             (6, self.repetition),
+            (3, self.in_turn),
+            (4, self.outweighed),
             (2, lambda: [["lapse", f"document:{choose(DOCUMENTS)}#{choose(['viewer', 'banned'])}@user:{person}"]]),
             (1, lambda: [["toggle_floor", choose(["document", "group"])]]),
             (4, lambda: [["undo", number]]),
@@ -96,6 +136,7 @@ class Generator:
             (6, lambda: [["provision", person, choose(PEOPLE), self.random.sample(ROLES, choose([0, 1, 2]))]]),
             (22, lambda: [["change_account", number, choose(list(CHANGES)), self.random.randrange(60)]]),
             (3, lambda: [["write_schema", choose(list(VIEWS))]]),
+            (2, lambda: [[choose(["release", "retire"])]]),
             (1, lambda: [["replace_key"]]),
             (1, lambda: [["back_up"]]),
             (1, lambda: [["restore"]]),

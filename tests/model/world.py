@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from keys import ReaderKeys
-from model import FOREVER, QUESTIONS, Account, Model, Question, Row, slot
+from model import FOREVER, QUESTIONS, Account, Model, Question, Row, slot, unqualified
 from providers import CHANGES, CORE, Subject, user_document
 from questions import (
     Lists,
@@ -19,6 +19,7 @@ from questions import (
     compare_evaluations,
     compare_second_store,
     compare_state,
+    compare_versions,
     reference,
     relationship_message,
     stored_relationships,
@@ -26,6 +27,7 @@ from questions import (
 from schema import OPEN_SCHEMA, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
+from undo_rules import Undo
 
 DAY_SECONDS = 86_400
 LAPSE_SECONDS = 0.2
@@ -55,7 +57,7 @@ class World:
         self.postgres = postgres
         self.model = Model(naming)
         self.groups: dict[str, str] = {}
-        self.undo_arguments: list[list[str] | None] = []  # for each of the model's writes
+        self.undo_arguments: list[list[str]] = []  # for each of the model's writes
         self.past: list[Moment] = []
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
         self.alarm_key = ""
@@ -105,6 +107,7 @@ class World:
         zookie = compare_state(self.cluster, self.model)
         freshness = {"quorate-zookie": zookie} if choice % 2 else {"quorate-consistency": "full"}
         compare_evaluations("edge, before it has confirmed", self.cluster.edge_port, freshness, self.model.allowed())
+        compare_versions(self.cluster, self.model)
         compare_second_store(self.cluster, self.model)
         self.readers.compare()
         if not self.cluster.call("/quorate/v1/points/waitenforced", {"zookie": zookie})[0]["enforced"]:
@@ -129,7 +132,7 @@ class World:
     def write(self, touches: list[str], deletions: list[str]) -> None:
         # A request may name each slot once.
         touches = list({slot(touch): touch for touch in touches}.values())
-        deletions = sorted({deletion for deletion in deletions if slot(deletion) not in map(slot, touches)})
+        deletions = sorted({unqualified(deletion) for deletion in deletions if slot(deletion) not in map(slot, touches)})
         operations = [("TOUCH", touch) for touch in touches] + [("DELETE", deletion) for deletion in deletions]
         updates = [{"operation": f"OPERATION_{kind}", "relationship": relationship_message(text)} for kind, text in operations]
         status, [answer] = self.cluster.try_call("/v1/relationships/write", {"updates": updates})
@@ -144,10 +147,10 @@ class World:
         end = time.time() + LAPSE_SECONDS
         relationship = relationship_message(text) | {"optionalExpiresAt": rfc3339(end)}
         update = {"operation": "OPERATION_TOUCH", "relationship": relationship}
-        self.cluster.call("/v1/relationships/write", {"updates": [update]})
+        [answer] = self.cluster.call("/v1/relationships/write", {"updates": [update]})
         eventually("the end has passed", lambda: time.time() > end)
         self.model.lapse(text)
-        self.undo_arguments.append(None)  # what its undo does depends on whether the leader has removed it yet
+        self.undo_arguments.append([answer["writtenAt"]["token"]])
 
     def toggle_floor(self, name: str) -> None:
         self.cluster.run("floor", *(["unset", name] if name in self.model.floors else ["set", f"{name}=fully-consistent"]))
@@ -159,7 +162,7 @@ class World:
         self.undo_arguments.append(printed_undo(answers[-1]))
 
     def import_lines(self, lines: list[str]) -> None:
-        if lines := [line for line in lines if self.model.accepts(line)]:
+        if lines := list({unqualified(line): line for line in lines if self.model.accepts(line)}.values()):
             answer = self.cluster.run("relationship", "import", self.cluster.write("import.txt", "\n".join(lines)))[-1]
             self.model.write(list({slot(line): line for line in lines}.values()), [])
             self.undo_arguments.append(printed_undo(answer))
@@ -167,13 +170,17 @@ class World:
     def undo(self, age: int) -> None:
         """Takes back the write that has `age` others after it."""
         index = len(self.model.writes) - 1 - age
-        if index < 0 or (arguments := self.undo_arguments[index]) is None:
+        if index < 0 or not self.model.writes[index].changed:
             return
-        if not (self.model.writes[index].created or self.model.writes[index].deleted):
-            return
-        answers = self.cluster.run("relationship", "undo", "--yes", *arguments)
-        self.model.undo(index, stored_relationships(self.cluster))
-        self.undo_arguments.append(printed_undo(answers[-1]))
+        ran = self.cluster.try_run("relationship", "undo", "--yes", "--require-complete", "--json", *self.undo_arguments[index])
+        *lines, summary = [json.loads(line) for line in ran.stdout.splitlines()] or [{}]
+        remaining = ["{resource}#{relation}@{subject}".format_map(line) for line in lines if line["remains"]]
+        if summary.get("remaining") != len(remaining) or ran.returncode != bool(remaining or summary["undecided"]):
+            raise Violation("the answer of an undo", f"{ran}")
+        result = stored_relationships(self.cluster)
+        Undo(self.model, index, result, set(map(slot, remaining))).judge()
+        self.model.undo(index, result)
+        self.undo_arguments.append(printed_undo(summary))
 
     def suspend(self, suspension: list[Json], days: int | None, caller: str) -> None:
         person, origin, all_stores = suspension
@@ -255,11 +262,24 @@ class World:
 
     def write_schema(self, variant: str) -> None:
         status, answer = self.cluster.try_call("/v1/schema/write", {"schema": schema_text(variant)})
-        is_in_the_way = variant == "private" and any(relationship.endswith(":*") for relationship in self.model.written)
+        is_in_the_way = not all(self.model.accepts(relationship, variant) for relationship in self.model.written)
         if (status == 200) == is_in_the_way:
             raise Violation("a change of the schema", f"{status} {answer}")
         if status == 200:
             self.model.variant = variant
+
+    def release(self) -> None:
+        """Lets requests name the active version, and one earlier one."""
+        active = self.cluster.run("schema", "versions")[0]["version"]
+        self.cluster.run("schema", "release", active)
+        self.model.released[active] = self.model.variant
+        if len(self.model.released) > 2:
+            self.retire()
+
+    def retire(self) -> None:
+        if oldest := next(iter(self.model.released), None):
+            self.cluster.run("schema", "retire", oldest)
+            del self.model.released[oldest]
 
     def replace_key(self) -> None:
         self.readers.replace()

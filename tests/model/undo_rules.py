@@ -1,0 +1,101 @@
+"""The two rules of undo, as a judge of what an undo has done. It plans none itself: the rules allow several outcomes."""
+
+import re
+from dataclasses import dataclass
+
+from model import CIRCUMSTANCES, Model, Question, Write, allowed_by, holds_under, slot
+from servers import Violation
+
+
+def in_slot(stored: set[str], place: str) -> set[str]:
+    return {relationship for relationship in stored if slot(relationship) == place}
+
+
+def replaced(stored: set[str], place: str, value: set[str]) -> set[str]:
+    return stored - in_slot(stored, place) | value
+
+
+def people(relationships: set[str]) -> set[str] | None:
+    """Those whom relationships are about; `None` if they may be about anybody."""
+    names = [re.search(r"user:(\w+)", relationship) for relationship in relationships]
+    return {name[1] for name in names if name} if all(names) else None
+
+
+def later_writes(writes: list[Write], index: int) -> list[Write]:
+    """Those that count: neither one that is taken back, nor the undo of a write from `index` on."""
+    taken_back = set()
+    for position in reversed(range(index + 1, len(writes))):
+        if position not in taken_back:
+            taken_back.add(writes[position].undoes)
+    later = [write for position, write in enumerate(writes) if position > index and position not in taken_back]
+    return [write for write in later if write.undoes is None or write.undoes < index]
+
+
+@dataclass
+class Undo:
+    """An undo of the model's write at `index`, which has left `result`, and has named some slots as remaining."""
+
+    model: Model
+    index: int
+    result: set[str]
+    remaining: set[str]
+
+    def __post_init__(self) -> None:
+        self.write = self.model.writes[self.index]
+        self.later = later_writes(self.model.writes, self.index)
+        self.current = self.model.relationships()
+        self.variants = {self.model.variant, *self.model.released.values()}
+
+    def allowed(self, stored: set[str]) -> set[tuple[str, int, int, Question]]:
+        """By any version that a request can name, with any context, at any time to come."""
+        cases = [(variant, *circumstances) for variant in self.variants for circumstances in CIRCUMSTANCES]
+        return {(*case, question) for case in cases for question in allowed_by(stored, *case)}
+
+    def sign(self, place: str) -> int:
+        """1 for a grant and -1 for a ban, even if nobody uses it yet; 0 where only the answers tell."""
+        return 1 if "#viewer@" in place else -1 if "#banned@" in place and self.variants != {"unbanned"} else 0
+
+    def gives(self, place: str, old: set[str], new: set[str], beside: set[str]) -> bool:
+        if sign := self.sign(place):
+            return any(sign * (len(holds_under(new, *it)) - len(holds_under(old, *it))) > 0 for it in CIRCUMSTANCES)
+        return bool(self.allowed(replaced(beside, place, new)) - self.allowed(replaced(beside, place, old)))
+
+    def judge(self) -> None:
+        if strangers := self.allowed(self.result) - self.allowed(self.write.before) - self.allowed(self.current):
+            raise Violation("an undo lets somebody in", f"{sorted(strangers)[:3]}")
+        for place in self.write.changed | {slot(relationship) for relationship in self.result ^ self.current}:
+            self.judge_slot(place)
+
+    def judge_slot(self, place: str) -> None:
+        write = self.write
+        old, new, current, result = (in_slot(state, place) for state in [write.before, write.after, self.current, self.result])
+        detail = f"{old} became {new}, was {current}, and is {result}"
+        is_changed = place not in write.changed or any(place in other.changed for other in self.later)
+        if result not in ([current] if is_changed else [old, current, set()]):
+            raise Violation("an undo overwrites", detail)
+        is_revoked = any(other.speaks_against(old, new) for other in self.later)
+        is_harmless = not self.sign(place) and self.allowed(self.result) <= self.allowed(self.current)
+        if is_revoked and not is_harmless and self.gives(place, current, result, self.result):
+            raise Violation("an undo ignores a revocation", detail)
+        remains = self.gives(place, old, new, write.after) and self.gives(place, old, result, self.result)
+        if remains and place not in self.remaining:
+            raise Violation("an undo is silent about what remains", detail)
+        if result == old and place in self.remaining:
+            raise Violation("an undo names what does not remain", detail)
+        if result != old and not is_changed and self.must_restore(place, old, current):
+            raise Violation("an undo leaves too much", detail)
+
+    def must_restore(self, place: str, old: set[str], current: set[str]) -> bool:
+        """Where it only takes access; and where all that has happened since is taken back, or about other people."""
+        write = self.write
+        if not all(map(self.model.accepts, old)):
+            return False
+        # The deletion of what has expired is a change until the leader has removed it.
+        has_lapsed = any(other.has_lapsed and place in other.changed for other in self.model.writes)
+        if self.sign(place) and not has_lapsed and not self.gives(place, current, old, self.current):
+            return True
+        own = write.before ^ write.after
+        if not all(map(self.model.accepts, own)) or any(other.mentions(it) for other in self.later for it in own):
+            return False
+        about, others = people(own), people(self.current ^ write.after)
+        return self.current == write.after or (about is not None and others is not None and not about & others)
