@@ -192,7 +192,8 @@ impl ReplicaViews {
     /// The revision of a linearizable read of a client. A lease says nothing about the age of the state: awaited writes count
     /// that from the node's read indexes. Nor does it cover an entry that is not stable yet, which the client may have `seen`.
     async fn local_revision(&self, seen: Revision, deadline: Instant) -> Result<Revision, Error> {
-        if let Some(applied) = self.read_leases.local_revision().filter(|applied| *applied >= seen) {
+        let covers = |applied: &Revision| *applied >= seen || Mutant::LeaseIgnoresZookie.is_on();
+        if let Some(applied) = self.read_leases.local_revision().filter(covers) {
             METRICS.local_reads.by_lease.inc();
             return Ok(applied);
         }

@@ -2,8 +2,8 @@
 //!
 //! A voter that lost acknowledged entries — its folder was restored to an earlier state — broke the promise that
 //! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader: a debug build stops, and a
-//! release sends again without a pause. Neither may follow from the loss of one node: the node is sent nothing more, and is told what it acknowledged, so that it
-//! fences itself (`src/raft/fencing/comparison.rs`).
+//! release sends again without a pause. Neither may follow from the loss of one node: the node is sent nothing more,
+//! and is told what it acknowledged, so that it fences itself (`src/raft/fencing/comparison.rs`).
 //!
 //! A conflict proves a loss only of what was acknowledged before its append was sent. An append that has overtaken an earlier
 //! one is refused for the lack of entries that the node acknowledges a moment later.

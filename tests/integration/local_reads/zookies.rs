@@ -54,12 +54,13 @@ async fn authzen(address: &str, headers: Metadata<'_>) -> bool {
 }
 
 /// A leader, and a holder that it reaches through the proxy.
-async fn behind_proxy() -> (Cluster, Proxy) {
+async fn behind_proxy(mutant: Option<&str>) -> (Cluster, Proxy) {
     let mut cluster = form(&["north"], &[], |_, _| {}).await;
     let holder = cluster.prepare_one_more();
     let node = &mut cluster.nodes[holder];
     let proxy = Proxy::to(&node.peer_address).await;
     place(node, "south");
+    node.variables.extend(mutant.map(|name| ("QUORATE_MUTANT", name.into())));
     node.flags.extend([format!("--peer-advertise={}", proxy.address), "--gateway-listen=127.0.0.1:0".to_owned()]);
     assert_eq!(node.start().await, "waiting");
     cluster.client(holder).join(vec![cluster.nodes[0].peer_address.clone()], true).await.unwrap();
@@ -70,9 +71,10 @@ async fn behind_proxy() -> (Cluster, Proxy) {
     (cluster, proxy)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_lacks_a_zookie_does_not_answer_under_its_lease() {
-    let (cluster, proxy) = behind_proxy().await;
+/// Asks in every way while the holder's log is held back. Returns the ways that got an old answer, and how many the holder
+/// answered under its lease.
+async fn stale_ways(mutant: Option<&str>) -> (Vec<&'static str>, u64) {
+    let (cluster, proxy) = behind_proxy(mutant).await;
     let (leader, holder, gateway) = (cluster.client(0), cluster.client(1), cluster.nodes[1].gateway_address());
     let keys = tempfile::NamedTempFile::new().unwrap();
     let hash = blake3::hash(KEY.as_bytes()).to_hex();
@@ -137,9 +139,22 @@ async fn a_holder_that_lacks_a_zookie_does_not_answer_under_its_lease() {
         };
         let stale = join_all(ways.map(async |(way, is_right)| (!is_right.await).then_some(way)));
         let (stale, by_lease) = tokio::join!(stale, mending);
-        assert_eq!((stale.into_iter().flatten().collect::<Vec<_>>(), by_lease), (vec![], 0));
+        (stale.into_iter().flatten().collect(), by_lease)
     };
-    tokio::join!(leader.write([touch(FORWARDED)]), asking).0.unwrap();
+    let (written, found) = tokio::join!(leader.write([touch(FORWARDED)]), asking);
+    written.unwrap();
+    found
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_lacks_a_zookie_does_not_answer_under_its_lease() {
+    assert_eq!(stale_ways(None).await, (vec![], 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_ignores_the_zookie_is_caught() {
+    let (stale, by_lease) = stale_ways(Some("lease-ignores-zookie")).await;
+    assert!(!stale.is_empty() && by_lease > 0, "{stale:?}, {by_lease}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
