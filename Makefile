@@ -76,7 +76,7 @@ CARGO_TEST = cargo test --locked --no-fail-fast --config 'target."cfg(all())".ru
 # Most of an integration test is waiting; `tests/integration/harness/turn.rs` decides how many have nodes at a time.
 INTEGRATION = $(CARGO_TEST) --test integration -- --test-threads 4
 # The unit tests of one crate, built as those of all are: see `tests/features/`.
-unit = $(CARGO_TEST) --package quorate-$(subst /,-,$(1)) --package quorate-features --lib
+unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,-,$(1))) --package quorate-features --lib
 
 # The binaries that tests run, as `cargo test --workspace` makes them: cargo unites features over what is built together, and the
 # tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
@@ -329,8 +329,8 @@ failover: packages-bench
 ## load take little more than their round trip, beside etcd's; as root; writes its tables
 distance: packages-test
 	$(RELEASE)
-	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/operate/regions.md
-	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/operate/regions.md
+	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 100 200 --only cost failover --write docs/reference/performance.md
+	tests/regions/run "$(CARGO_TARGET_DIR)/release/quorate" --away 0 60 150 0 --only latency --write docs/reference/performance.md
 
 ## overload: more load than a cluster can serve, and hostile clients; writes its tables
 overload: packages-bench

@@ -7,14 +7,19 @@ const SHARES: u32 = 4;
 static MACHINE: Semaphore = Semaphore::const_new(SHARES as usize);
 
 /// The modules whose tests are about load or timing, and so have the machine to themselves.
-const ALONE: [&str; 9] = [
+const ALONE: [&str; 14] = [
+    "bench",
+    "connections",
     "cost",
+    "edges::silent_nodes",
     "flow_control",
     "group_commit",
     "idle_watchers",
     "leader_failover",
     "local_reads",
+    "members",
     "overload",
+    "quotas",
     "slow_disks",
     "staleness",
 ];
@@ -30,10 +35,8 @@ pub(crate) async fn turn() -> Turn {
 /// Takes a turn for so many nodes.
 pub(super) async fn turn_for(nodes: usize) -> Turn {
     // The test runner names a test's thread after it.
-    let is_alone = std::thread::current()
-        .name()
-        .and_then(|test| test.split("::").next())
-        .is_some_and(|module| ALONE.contains(&module));
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    let is_alone = ALONE.iter().any(|module| test.starts_with(&format!("{module}::")));
     let shares = match nodes {
         _ if is_alone => SHARES,
         1 => 1,
@@ -44,7 +47,9 @@ pub(super) async fn turn_for(nodes: usize) -> Turn {
 
 #[test]
 fn the_modules_that_run_alone_exist() {
+    let listed = std::process::Command::new(std::env::current_exe().unwrap()).arg("--list").output().unwrap().stdout;
+    let listed = String::from_utf8(listed).unwrap();
     for module in ALONE {
-        assert!(include_str!("../main.rs").contains(&format!("mod {module};")), "{module}");
+        assert!(listed.lines().any(|test| test.starts_with(&format!("{module}::"))), "{module}");
     }
 }
