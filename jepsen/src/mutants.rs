@@ -114,7 +114,9 @@ impl Hunt {
     }
 
     fn is_possible(&self, mutant: &Mutant) -> bool {
-        mutant.plan.faults.is_empty() || mutant.plan.faults.iter().any(|kind| possible(*kind, &self.ground))
+        let Plan { faults, has_local_reads, .. } = mutant.plan;
+        (faults.is_empty() || faults.iter().any(|kind| possible(*kind, &self.ground)))
+            && (!has_local_reads || self.ground.queues.is_ok())
     }
 
     /// Writes the table after each row: known results stay, however the rest ends.
@@ -210,7 +212,11 @@ impl Hunt {
             pace: Duration::from_millis(5),
             apart: Duration::ZERO,
             faults: plan.faults.to_vec(),
-            regions: Regions::default(),
+            regions: if plan.has_local_reads {
+                Regions { at_ms: vec![0, 30, 75], link_kib: None, local_reads: vec![2, 3] }
+            } else {
+                Regions::default()
+            },
             idle: Duration::ZERO,
             snapshot_after: plan.snapshot_after,
             thresholds,

@@ -28,7 +28,8 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 /// their progress.
 const SOURCE_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_AT_SOURCE: Duration = Duration::from_millis(200);
-/// How much longer than planned the load may last, and the time between two looks at the faults meanwhile.
+/// How much longer than planned a short load may last (a long one may last twice as long), and the time between two looks at
+/// the faults meanwhile.
 const OVERTIME: Duration = Duration::from_secs(120);
 const LOOK_AT_FAULTS: Duration = Duration::from_millis(200);
 /// How long clients may take to end after the load stops.
@@ -219,7 +220,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     tasks.spawn(async move { look.stand(&on_the).await });
     let seconds = load(&stage, options, &lookout, &faults).await;
     if seconds == options.seconds {
-        overtime(&options.thresholds, &faults).await;
+        overtime(&stage, options, &lookout, &faults).await;
     }
 
     stage.stop.cancel();
@@ -353,16 +354,32 @@ async fn load(stage: &RunContext, options: &Options, lookout: &Monitor, faults: 
     options.seconds
 }
 
-/// Lets the load go on while needed faults are missing: on a slow machine, a track falls behind its schedule.
-async fn overtime(thresholds: &Thresholds, faults: &Mutex<Vec<FaultRecord>>) {
-    let needed = &thresholds.by_kind;
-    let is_short = || {
-        let faults = faults.lock().expect("nothing panics while it holds the faults");
-        needed.keys().any(|kind| nemesis::is_missing(*kind, needed, &faults))
-    };
-    let began = Instant::now();
-    while is_short() && began.elapsed() < OVERTIME {
+/// Lets the load go on until the run has the faults and the operations that it needs: a slow machine takes longer for both.
+async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, faults: &Mutex<Vec<FaultRecord>>) {
+    let thresholds = &options.thresholds;
+    let so_far = || faults.lock().expect("nothing panics while it holds the faults").clone();
+    let lacks_faults =
+        || thresholds.by_kind.keys().any(|kind| nemesis::is_missing(*kind, &thresholds.by_kind, &so_far()));
+    let end = Instant::now() + OVERTIME.max(Duration::from_secs(options.seconds));
+    while lacks_faults() && Instant::now() < end {
         tokio::time::sleep(LOOK_AT_FAULTS).await;
+    }
+    while *thresholds != Thresholds::default() && Instant::now() < end {
+        let began = Instant::now();
+        let local_reads = lookout.local_reads(options.regions.local_reads.clone());
+        let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
+        let lacks_operations = tokio::task::spawn_blocking(move || {
+            // A history that cannot be read fails the run at its end.
+            let Ok(operations) = stage.recorder.operations() else { return false };
+            let record = Record::new(settings, operations, Vec::new()).divided(Vec::new());
+            record.settings.thresholds.lacks_operations(&record)
+        });
+        if !lacks_operations.await.unwrap_or(false) {
+            return;
+        }
+        eprintln!("too few operations so far: the load goes on");
+        // Counting takes the processors from the load, so it gets a small part of the time.
+        tokio::time::sleep_until(end.min(Instant::now() + LOOK_EVERY + 5 * began.elapsed()).into()).await;
     }
 }
 

@@ -98,8 +98,8 @@ fn generate(seed: u64, operations_each: usize, has_local_reads: bool) -> Record 
         for _ in 0..operations_each {
             let start = now + random.random_range(1..8 * MS);
             let at = start + random.random_range(1..3 * MS);
-            // With local reads, an answer may wait for distant holders.
-            let waits = has_local_reads && random.random_ratio(1, 4);
+            // With local reads, a write may wait for distant holders.
+            let waits = has_local_reads && random.random_ratio(1, 8);
             let end = at + random.random_range(if waits { 10 * MS..30 * MS } else { 1..3 * MS });
             slots.push(Slot { index: 0, process, start, at, end });
             now = end;
@@ -158,6 +158,16 @@ impl Simulation {
 
     fn operate(&mut self, slot: Slot) {
         self.remove_expired(slot.at);
+        if let Some(shown) = &self.shown {
+            if slot.end - slot.at >= 10 * MS {
+                return self.swap(slot);
+            }
+            // While a write waits, checks of other data are answered early, and holders go back behind them.
+            if shown.iter().any(|(end, _)| *end > slot.end + 5 * MS) && self.random.random_bool(0.5) {
+                self.check(slot, Workload::Schema, Mode::Full, &["memo:m#see@user:ann"]);
+                return;
+            }
+        }
         match self.random.random_range(0..24) {
             0 | 1 => self.register(slot),
             2 => self.swap(slot),

@@ -164,6 +164,26 @@ fn chain_of(operation: &Operation) -> Option<u64> {
 }
 
 impl Thresholds {
+    /// Whether a run that goes on has too few of something that more load would bring. Only operations are counted so far:
+    /// each write is told to three watchers at least, and faults, packets, expirations and rows follow the clock.
+    #[must_use]
+    pub fn lacks_operations(&self, so_far: &Record) -> bool {
+        let of_load = Self {
+            writes: self.writes.max(self.watch_entries / 3),
+            watch_entries: 0,
+            removals: 0,
+            of_source: 0,
+            late_packets: 0,
+            by_kind: BTreeMap::new(),
+            faults: 0,
+            partitions: 0,
+            leader_in_minority: 0,
+            lost_leases: 0,
+            ..self.clone()
+        };
+        !of_load.shortfalls(&counts(so_far), &[]).is_empty()
+    }
+
     /// What was seen too rarely.
     pub(super) fn shortfalls(&self, counts: &BTreeMap<String, u64>, verdicts: &[Verdict]) -> Vec<Shortfall> {
         let mut wanted: Vec<(String, u64)> = [

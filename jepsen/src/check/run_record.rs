@@ -148,7 +148,7 @@ impl Record {
         let settings = serde_json::from_str(&text).map_err(|e| RecordError::Settings(SETTINGS, e.to_string()))?;
         let record = Self {
             settings,
-            operations: Self::operations_in(folder)?,
+            operations: Self::operations_in(folder, usize::MAX)?,
             log: read_lines(&folder.join(LOG))?,
             watches: Self::watches_in(folder)?,
             trails: if folder.join(TRAILS).exists() { read_lines(&folder.join(TRAILS))? } else { Vec::new() },
@@ -197,10 +197,10 @@ impl Record {
         folder.join(HISTORY)
     }
 
-    /// Reads the operations of a run from its events.
-    pub fn operations_in(folder: &Path) -> Result<Vec<Operation>, RecordError> {
+    /// Reads the operations of a run from its first `count` events.
+    pub fn operations_in(folder: &Path, count: usize) -> Result<Vec<Operation>, RecordError> {
         let path = Self::history_in(folder);
-        let events = lines_of::<Event>(&path)?;
+        let events = lines_of::<Event>(&path)?.take(count);
         pair(events.map(|event| event.map_err(RecordError::from)))
     }
 

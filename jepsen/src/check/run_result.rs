@@ -180,5 +180,9 @@ mod tests {
         assert_eq!(run_result.valid, Validity::Unknown);
         assert_eq!(run_result.shortfalls.len(), 1, "{:?}", run_result.shortfalls);
         assert_eq!(Validity::Unknown.exit_code(), 2);
+        assert!(record.settings.thresholds.lacks_operations(&record), "the load of such a run goes on");
+        let of_the_end =
+            crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, faults: 9, ..Default::default() };
+        assert!(!of_the_end.lacks_operations(&record));
     }
 }

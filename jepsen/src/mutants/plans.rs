@@ -15,6 +15,8 @@ pub(super) struct Plan {
     /// How many edges and connectors there are.
     pub(super) edges: usize,
     pub(super) connectors: usize,
+    /// Whether two of the voters are distant, and have local reads.
+    pub(super) has_local_reads: bool,
 }
 
 /// A deliberate bug.
@@ -29,7 +31,8 @@ pub(super) struct Mutant {
     pub(super) is_quick: bool,
 }
 
-const CALM: Plan = Plan { faults: &[], seconds: 20, snapshot_after: SNAPSHOT_AFTER, edges: 0, connectors: 0 };
+const CALM: Plan =
+    Plan { faults: &[], seconds: 20, snapshot_after: SNAPSHOT_AFTER, edges: 0, connectors: 0, has_local_reads: false };
 /// For bugs that need two events at the same moment, or a rare sequence.
 const CALM_FOR_LONG: Plan = Plan { seconds: 60, ..CALM };
 const LAGGING: Plan = Plan { faults: &[FaultKind::Lagging], seconds: 20, ..CALM };
@@ -59,8 +62,10 @@ const EDGE_COPIES: Plan = Plan { faults: &[FaultKind::EdgeCopy], seconds: 50, ed
 /// Writes are awaited only where there is an edge.
 const LAGGING_AND_AWAITED: Plan = Plan { edges: 1, ..LAGGING };
 const REMOVALS: Plan = Plan { faults: &[FaultKind::Replace], seconds: 70, ..CALM };
+/// A holder goes on answering while it lacks what the others show.
+const LOCAL_READS: Plan = Plan { faults: &[FaultKind::HolderCut], seconds: 60, has_local_reads: true, ..CALM };
 
-pub(super) const MUTANTS: [Mutant; 43] = [
+pub(super) const MUTANTS: [Mutant; 45] = [
     Mutant {
         id: "M1",
         name: "skip-wait",
@@ -403,6 +408,22 @@ pub(super) const MUTANTS: [Mutant; 43] = [
         bug: "the trail of changes skips one entry in fifty",
         plan: CALM,
         meant: &[Property::Trail],
+        is_quick: false,
+    },
+    Mutant {
+        id: "M44",
+        name: "write-skips-holders",
+        bug: "a write is acknowledged before the holders of read leases have it",
+        plan: LOCAL_READS,
+        meant: &[Property::RealTime, Property::Registers],
+        is_quick: false,
+    },
+    Mutant {
+        id: "M45",
+        name: "reads-do-not-wait",
+        bug: "a linearizable read shows what a holder of a read lease lacks",
+        plan: LOCAL_READS,
+        meant: &[Property::RealTime, Property::Registers],
         is_quick: false,
     },
 ];

@@ -114,8 +114,10 @@ impl Recorder {
         if let Some(why) = &written.failed {
             return Err(RecordError::Unwritten(std::io::Error::other(why.clone())));
         }
+        // Later events may be half written.
+        let count = usize::try_from(written.events).unwrap_or(usize::MAX);
         drop(written);
-        Record::operations_in(&self.folder)
+        Record::operations_in(&self.folder, count)
     }
 }
 

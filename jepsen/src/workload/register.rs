@@ -29,6 +29,10 @@ pub(super) async fn run(mut hand: ClientProcess) {
         if !hand.stage.cluster.local_read_regions().is_empty() {
             let other = hand.other_node(node);
             hand.check(other, Mode::Full, std::slice::from_ref(&old)).await;
+            // Writes wait for the holders, and what must not happen is a read of the other client meanwhile.
+            if hand.random.random_bool(0.75) {
+                continue;
+            }
         }
         // Now and then a comparison that should fail.
         let expected = if hand.random.random_bool(0.1) { value("nothing") } else { old };
