@@ -11,10 +11,13 @@ use quorate::raft::{ChangeReadLeases, CommandBody};
 use quorate::telemetry::METRICS;
 use rand::RngExt;
 
+use crate::client::Clients;
+use crate::history::{Mode, Verdict};
 use crate::invariants::linearizable_registers;
 use crate::net::Conditions;
 use crate::registers::Registers;
 use crate::run::World;
+use crate::workload::{Question, grant};
 
 /// One of so many seeds has local reads.
 pub const ONE_IN: u64 = 5;
@@ -123,6 +126,26 @@ impl World {
         let regions: Vec<&str> = REGIONS.into_iter().filter(named).collect();
         self.switch_local_reads(&regions)?;
         self.await_lease(holder)
+    }
+
+    /// Grants access while the log reaches the last node late, and asks that holder as soon as a voter shows the grant.
+    pub fn overtake_holder(&mut self, clients: Clients) {
+        let holder = self.nodes.len();
+        self.nodes[holder - 1].delay_log(400);
+        self.run_client(async move {
+            let (op, question) = (clients.number(), Question { document: 0, user: 0, today: None });
+            let checking = async {
+                for _ in 0..100 {
+                    if matches!(clients.check(Some(Mode::Full), question, 1).await, Ok((_, Verdict::Allowed))) {
+                        break;
+                    }
+                }
+                clients.check(Some(Mode::Full), question, holder).await
+            };
+            // The history has both outcomes.
+            let _ = futures::future::join(clients.send(op, &grant(op, question)), checking).await;
+        });
+        self.nodes[holder - 1].delay_log(0);
     }
 
     fn play(&mut self, scenario: Scenario, holder: usize) -> Option<()> {

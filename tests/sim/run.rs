@@ -174,6 +174,7 @@ impl World {
         let Some((scenario, distance)) = placed else { return self.work_under_faults(clients, first, false) };
         let Some(registers) = self.run_client(Registers::open(clients.clone())) else { return };
         if self.begin_local_reads(scenario, distance).is_some() {
+            self.overtake_holder(clients.clone());
             self.work_under_faults(clients, first, true);
         }
         self.verify_local_reads(&registers);

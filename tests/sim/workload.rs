@@ -196,6 +196,13 @@ fn any_delete(rng: &mut StdRng, op: u64) -> DeleteTuples {
     DeleteTuples { filter, preconditions, limit, allow_partial, cursor: None, metadata_json: mark(op), key: None }
 }
 
+/// Change `op`: makes the user of `question` a viewer of its document.
+pub fn grant(op: u64, question: Question) -> Ask {
+    let tuple = Tuple { key: question.tuple("viewer"), qualifiers: Qualifiers::default() };
+    let updates = vec![TupleUpdate { kind: UpdateKind::Touch, tuple }];
+    Ask::Write(WriteTuples { updates, preconditions: Vec::new(), metadata_json: mark(op), key: None })
+}
+
 /// Change `op`: makes a user a viewer of a document until `ends`, in place of any earlier relationship.
 pub fn renewal(op: u64, user: u32, ends: u64) -> Ask {
     let qualifiers = Qualifiers { caveat: None, expires_at: Some(TimestampMs(ends)) };
