@@ -393,6 +393,21 @@ def cut(lab, _):
             "permission", "check", "document:cut-1", "view", "user:tom", "--consistency", "full", allowed=None).code == 0)
 
 
+def local_reads(lab, _):
+    """The farthest voter gets local reads: it answers by itself, and knows every write that was acknowledged."""
+    near, far = lab.nodes[0], lab.nodes[2]
+    say(f"{far.region} has local reads")
+    near.quorate("cluster", "local-reads", far.region)
+    lab.until("it has a lease", lambda: (far.status()["local_reads"] or {}).get("lease_ms"))
+    for verb, code in [("touch", 0), ("delete", 3)] * 3:
+        near.quorate("relationship", verb, "document:local#viewer@user:tom")
+        far.quorate("permission", "check", "document:local", "view", "user:tom", "--consistency", "full", allowed=(code,))
+    by_lease = far.status()["local_reads"]["reads_by_lease"]
+    say(f"  {by_lease} of 6 reads were answered under its lease")
+    assert by_lease > 0, "every read asked the leader"
+    near.quorate("cluster", "local-reads", "--none")
+
+
 def regions(lab, _):
     """Nodes behind one cable: they join by each other, and go on reading without the others."""
     places = {}
@@ -449,9 +464,9 @@ def latency(lab, _):
 # In the order in which they may follow each other.
 PARTS = {
     part.__name__: part
-    for part in (idle, absence, behind, transfer, join, snapshot, cut, refused, regions, cost, failover, latency)
+    for part in (idle, absence, behind, transfer, join, snapshot, cut, local_reads, refused, regions, cost, failover, latency)
 }
-OF_CI = ["idle", "absence", "behind", "transfer", "join", "snapshot", "cut"]
+OF_CI = ["idle", "absence", "behind", "transfer", "join", "snapshot", "cut", "local_reads"]
 
 
 def write_into(file, mark, found):
