@@ -23,12 +23,19 @@ def people(relationships: set[str]) -> set[str] | None:
 
 def later_writes(writes: list[Write], index: int) -> list[Write]:
     """Those that count: neither one that is taken back, nor the undo of a write from `index` on."""
-    taken_back = set()
+    undos: dict[int, list[int]] = {}
+    # A write counts again if its undo is taken back, even if that undo was repeated meanwhile.
+    revived = set()
     for position in reversed(range(index + 1, len(writes))):
-        if position not in taken_back:
-            taken_back.add(writes[position].undoes)
-    later = [write for position, write in enumerate(writes) if position > index and position not in taken_back]
-    return [write for write in later if write.undoes is None or write.undoes < index]
+        if (undone := writes[position].undoes) is None:
+            continue
+        if position not in undos:
+            undos.setdefault(undone, []).append(position)
+        elif undone in undos and max(undos[undone]) < min(undos[position]):
+            revived.add(undone)
+    later = [(position, write) for position, write in enumerate(writes) if position > index]
+    standing = [(position, write) for position, write in later if position not in undos or position in revived]
+    return [write for position, write in standing if position in revived or write.undoes is None or write.undoes < index]
 
 
 @dataclass
@@ -80,7 +87,8 @@ class Undo:
         remains = self.gives(place, old, new, write.after) and self.gives(place, old, result, self.result)
         if remains and place not in self.remaining:
             raise Violation("an undo is silent about what remains", detail)
-        if result == old and place in self.remaining:
+        # A ban that returns against a revocation is named, since it may be a right.
+        if result == old and place in self.remaining and (result == current or not result or self.sign(place) > 0):
             raise Violation("an undo names what does not remain", detail)
         if result != old and not is_changed and self.must_restore(place, old, current):
             raise Violation("an undo leaves too much", detail)

@@ -16,7 +16,7 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StoreError, TupleReader};
 use serde_json::Value as Json;
 
-use super::influence::{InfluenceGraph, Node, TypeMember};
+use super::influence::{Influence, InfluenceGraph, Node, TypeMember};
 use super::states::stored_values;
 use crate::backend::{ReadContext, SchemaChoice};
 
@@ -169,10 +169,13 @@ struct RelationUse {
 pub(super) struct Version {
     pub(super) schema: Arc<Schema>,
     graph: InfluenceGraph,
+    /// For the permissions that were asked about, whether each is a mere step towards a ban.
+    steps: RefCell<HashMap<TypeMember, bool>>,
 }
 
 /// The versions that a request can name, and the one that was active before the write.
 pub(super) struct Effects<'a> {
+    /// The active one first.
     pub(super) versions: Vec<Version>,
     /// The state before the write, and the present one.
     states: [&'a dyn TupleReader; 2],
@@ -201,7 +204,11 @@ impl<'a> Effects<'a> {
         }
         let mut texts = HashSet::new();
         ready.retain(|ready| texts.insert(Arc::clone(&ready.text)));
-        let version = |schema: &Arc<Schema>| Version { schema: Arc::clone(schema), graph: InfluenceGraph::of(schema) };
+        let version = |schema: &Arc<Schema>| Version {
+            schema: Arc::clone(schema),
+            graph: InfluenceGraph::of(schema),
+            steps: RefCell::default(),
+        };
         let versions = ready.iter().map(|ready| version(ready.plan.schema())).collect();
         Ok(Self { versions, states, uses: RefCell::default() })
     }
@@ -211,7 +218,7 @@ impl<'a> Effects<'a> {
             return Ok(*known);
         }
         let mut all = RelationUse::default();
-        for Version { schema, graph } in &self.versions {
+        for Version { schema, graph, .. } in &self.versions {
             let influence = graph.influence(member, None, &self.states)?;
             let is_attribute = schema.attribute(member.0.as_str(), member.1.as_str()).is_some();
             let is_relation = !is_attribute && schema.member(member.0.as_str(), member.1.as_str()).is_some();
@@ -223,6 +230,56 @@ impl<'a> Effects<'a> {
         }
         self.uses.borrow_mut().insert(member.clone(), all);
         Ok(all)
+    }
+
+    /// Whether a permission is a mere step towards a ban: it counts against permissions that nothing excludes, and for none.
+    fn is_step(&self, Version { graph, steps, .. }: &Version, permission: &TypeMember) -> Result<bool, StoreError> {
+        if let Some(known) = steps.borrow().get(permission) {
+            return Ok(*known);
+        }
+        let mut ends = Effect::default();
+        for node in &graph.influence(permission, None, &self.states)?.nodes {
+            if graph.is_permission(&node.member) && !graph.influence(&node.member, None, &self.states)?.restricts {
+                ends.gives |= !node.is_negative;
+                ends.takes |= node.is_negative;
+            }
+        }
+        let is_step = ends.takes && !ends.gives;
+        steps.borrow_mut().insert(permission.clone(), is_step);
+        Ok(is_step)
+    }
+
+    /// Whether a node of `influence` is a permission that counts as access.
+    fn is_access(&self, version: &Version, influence: &Influence, node: &Node) -> Result<bool, StoreError> {
+        Ok(version.graph.is_permission(&node.member)
+            && !(influence.restricts && self.is_step(version, &node.member)?))
+    }
+
+    fn grants(&self, version: &Version, influence: &Influence) -> Result<bool, StoreError> {
+        for node in influence.nodes.iter().filter(|node| !node.is_negative) {
+            if self.is_access(version, influence, node)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a change makes a relation hold for more. That gives access if applications ask about the relation itself, and
+    /// no schema tells: `admin` in `member - admin` looks like any ban.
+    pub(super) fn widens(&self, key: &TupleKey, from: Side<'_>, to: Side<'_>) -> Result<bool, StoreError> {
+        let member = member_of(key);
+        for version in self.versions.iter().filter(|it| from.0 != to.0 && !it.has_attribute(&member)) {
+            let has_it = version.schema.member(member.0.as_str(), member.1.as_str()).is_some();
+            if has_it && Shift::of(&version.schema, key, from, to)?.rises {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the active version excludes the relation of a tuple anywhere.
+    pub(super) fn is_excluded(&self, key: &TupleKey) -> Result<bool, StoreError> {
+        Ok(self.versions[0].graph.influence(&member_of(key), None, &self.states)?.restricts)
     }
 
     /// Whether the deletion of a tuple can give access at all.
@@ -259,7 +316,7 @@ impl<'a> Effects<'a> {
         let is_asked = !influences.iter().any(|(_, influence)| influence.restricts);
         for (version, influence) in influences {
             let shift = Shift::of(&version.schema, key, from, to)?;
-            let grants = influence.permits || is_asked;
+            let grants = is_asked || (influence.permits && self.grants(version, &influence)?);
             effect.gives |= shift.becomes_known || (shift.rises && grants) || (shift.falls && influence.restricts);
             effect.takes |= shift.becomes_unknown || (shift.falls && grants) || (shift.rises && influence.restricts);
         }
@@ -296,13 +353,13 @@ impl<'a> Effects<'a> {
         Ok(may_give.then(|| Gain { member, id: key.resource.object_id.clone(), shift }))
     }
 
-    /// Where somebody may get access by `gain`: permissions, and relations that are no restrictions.
+    /// Where somebody may get access by `gain`: permissions and relations, unless they only restrict.
     pub(super) fn targets(&self, version: &Version, gain: &Gain) -> Result<Vec<Target>, StoreError> {
         let influence = version.graph.influence(&gain.member, Some(&gain.id), &self.states)?;
         let mut targets = Vec::new();
         for node in influence.nodes.iter().filter(|node| gain.shift.gives_at(node)) {
             let used = self.use_of(&node.member)?;
-            if version.graph.is_permission(&node.member) || !(used.restricts || used.is_attribute) {
+            if self.is_access(version, &influence, node)? || !(used.restricts || used.is_attribute) {
                 targets.push((node.member.clone(), node.id.clone()));
             }
         }

@@ -3,7 +3,7 @@
 //! A later write counts until it is taken back itself. Then neither it nor its undo counts, with all that they asked for in
 //! vain; so undoing writes newest first gives the state before them. The cluster's removal of what expired never counts.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::model::{Author, Revision, StoreId, TupleKey};
 use quorate_raft::{TraceSearch, TrailAction, TrailRecord};
@@ -36,8 +36,8 @@ pub(super) struct LaterWrites<'a> {
     search: TraceSearch<'a>,
     /// The writes that are taken back, each with its first undo.
     taken_back: BTreeMap<Revision, Revision>,
-    /// Their operations.
-    operations: HashSet<u64>,
+    /// Those of them that count all the same: an undo of theirs is taken back, and was only repeated before that.
+    revived: BTreeSet<Revision>,
     /// The undos of writes after the beginning of the range, each with its write.
     undos: BTreeMap<Revision, Revision>,
 }
@@ -50,19 +50,29 @@ impl<'a> LaterWrites<'a> {
         key_values: &'a dyn KeyValues,
     ) -> Result<Self, StoreError> {
         let search = TraceSearch { key_values, store, after: range.since };
-        let (taken_back, operations, undos) = Default::default();
-        let mut later = Self { range, metadata, search, taken_back, operations, undos };
+        let (taken_back, revived, undos) = Default::default();
+        let mut later = Self { range, metadata, search, taken_back, revived, undos };
+        // The last undo of each write, and of any write of each operation.
+        let mut last_undos: HashMap<Revision, Revision> = HashMap::new();
+        let mut operations: HashMap<u64, Revision> = HashMap::new();
         // Newest first: an undo can be taken back too.
         for undo in search.undos()?.into_iter().rev().filter(|_| !Mutant::UndosAreLaterChanges.is_on()) {
-            let is_taken_back = later.taken_back.contains_key(&undo.at) || later.operations.contains(&undo.operation);
-            if is_taken_back || range.has(undo.at, undo.operation) {
+            if let Some(own_undo) = later.taken_back.get(&undo.at).or_else(|| operations.get(&undo.operation)) {
+                if last_undos.get(&undo.of).is_some_and(|last| last < own_undo) {
+                    later.revived.insert(undo.of);
+                }
                 continue;
             }
+            if range.has(undo.at, undo.operation) {
+                continue;
+            }
+            last_undos.entry(undo.of).or_insert(undo.at);
             later.taken_back.insert(undo.of, undo.at);
             if undo.of > range.since {
                 later.undos.insert(undo.at, undo.of);
-                let operation = later.operation_of(undo.of)?;
-                later.operations.extend(operation.filter(|operation| ![0, Author::MOVE].contains(operation)));
+                if let Some(operation) = later.operation_of(undo.of)?.filter(|it| ![0, Author::MOVE].contains(it)) {
+                    operations.entry(operation).or_insert(undo.at);
+                }
             }
         }
         Ok(later)
@@ -90,7 +100,7 @@ impl<'a> LaterWrites<'a> {
     }
 
     fn is_cancelled(&self, at: Revision) -> bool {
-        self.taken_back.contains_key(&at) || self.undos.contains_key(&at)
+        (self.taken_back.contains_key(&at) && !self.revived.contains(&at)) || self.undos.contains_key(&at)
     }
 
     /// Whether a change of another write, at `at`, counts.
@@ -114,9 +124,8 @@ impl<'a> LaterWrites<'a> {
         after: Revision,
     ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
         TraceSearch { after, ..self.search }.find(kind, keys, |at, operation| {
-            // A step that changed nothing has no undo of its own.
-            let goes_with_others = self.operations.contains(&operation) && self.operation_of(at)?.is_none();
-            Ok(!(self.range.has(at, operation) || self.is_cancelled(at) || goes_with_others))
+            // A write that changed nothing has no undo, and no trace says whether all of its operation was taken back.
+            Ok(!(self.range.has(at, operation) || self.is_cancelled(at)))
         })
     }
 }

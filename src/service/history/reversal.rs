@@ -29,6 +29,8 @@ pub(super) struct Reversal {
     pub(super) revoked_by: Option<Revision>,
     /// Whether access that the write gave remains after the undo.
     pub(super) remains: bool,
+    /// Whether it is restored as a ban against a later revocation, although it may be a right.
+    pub(super) is_contested: bool,
 }
 
 /// Reads reversals from history.
@@ -84,6 +86,7 @@ impl ReversalReader<'_> {
             is_changed_since,
             revoked_by: self.later.undo_of(origin),
             remains: false,
+            is_contested: false,
         }))
     }
 
@@ -150,6 +153,7 @@ impl Reversal {
                 _ => UndoResult::AsBefore,
             };
             let remains = self.remains && target != before && (target.is_some() || self.target.is_empty());
+            let remains = remains || (self.is_contested && result == UndoResult::Restored);
             results.push(Undone { tuple: before.unwrap_or(tuple).clone(), result, remains });
         }
         results

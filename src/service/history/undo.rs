@@ -71,7 +71,8 @@ pub struct Undone {
     pub tuple: Tuple,
     /// What becomes of it.
     pub result: UndoResult,
-    /// Whether it, or its absence, still gives access that the write gave.
+    /// Whether it, or its absence, may still give access that the write gave. If it is restored: that happens against a later
+    /// revocation, because it counts as a ban.
     pub remains: bool,
 }
 

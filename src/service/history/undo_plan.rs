@@ -75,6 +75,7 @@ pub(super) fn plan(
     let (deletions, touches) = planner.withhold(&mut part, next, is_whole)?;
     planner.name_remainder(&mut part)?;
     next.has_remainder |= part.iter().any(|reversal| reversal.remains);
+    planner.name_possible_rights(&mut part)?;
 
     let tuples: Vec<Undone> = part.iter().flat_map(Reversal::results).collect();
     let (traced_since, undos_since) = (traces::since(key_values)?, traces::undos_since(key_values)?);
@@ -421,6 +422,33 @@ impl<'a> Planner<'a> {
                 self.effects.of(reversal.key(), (&reversal.before, before), to, Precision::Tuples).map(|it| it.gives)
             };
             reversal.remains = gives((&reversal.written, now))? && gives((&reversal.target, planned))?;
+        }
+        Ok(())
+    }
+
+    /// Marks what was treated as a ban, and gives access if it is a right: what the write added and the undo leaves, and what
+    /// the undo restores against a later revocation.
+    fn name_possible_rights(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
+        let States { before, now, planned } = &self.states(part);
+        let mut widened = Vec::new();
+        for reversal in part.iter_mut() {
+            let key = reversal.key();
+            let (was, will_be): (Side<'_>, Side<'_>) =
+                ((&reversal.before[..], before), (&reversal.target[..], planned));
+            if self.effects.widens(key, was, will_be)? {
+                reversal.remains |=
+                    self.effects.is_excluded(key)? && self.effects.widens(key, was, (&reversal.written[..], now))?;
+            } else if self.effects.widens(key, (&reversal.current[..], now), will_be)? {
+                widened.push(reversal);
+            }
+        }
+        let keys = widened.iter().map(|reversal| reversal.key().clone()).collect();
+        let deleted = self.later.traces(TraceKind::Deletion, &keys, self.at)?;
+        let touched = self.later.traces(TraceKind::Touch, &keys, self.at)?;
+        for reversal in widened {
+            let key = reversal.key();
+            reversal.is_contested =
+                deleted.contains_key(key) || touched.contains_key(key) || reversal.revoked_by.is_some();
         }
         Ok(())
     }

@@ -276,7 +276,7 @@ impl Tally {
         if self.remaining > 0 && !connection.json {
             let more = if self.remaining > SHOWN as u64 { ", …" } else { "" };
             print_line(format_args!(
-                "incomplete: access that the write gave remains, by {}: {}{more}",
+                "incomplete: access may remain, by {}: {}{more}",
                 counted(self.remaining, "relationship", "relationships"),
                 self.first_remaining.join(", ")
             ))?;
@@ -323,9 +323,12 @@ impl Tally {
 fn to_line(undone: UndoneRelationship) -> String {
     let result = undone.result();
     let detail = undone.detail;
-    let remains = if undone.remains { "; access remains" } else { "" };
+    let remains = if undone.remains { "; access may remain" } else { "" };
     let relationship = RelationshipText::from_wire(undone.relationship.unwrap_or_default());
     match result {
+        UndoResult::Restored if undone.remains => format!(
+            "restore  {relationship}: it counts as a ban, but a later write revoked it; if it is a right, delete it again"
+        ),
         UndoResult::Restored => format!("restore  {relationship}"),
         UndoResult::Deleted => format!("delete   {relationship}"),
         UndoResult::AsBefore => format!("leave    {relationship}: it is as before already"),

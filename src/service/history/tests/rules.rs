@@ -18,7 +18,16 @@ const RULES: &str = "use attributes
         attribute embargoes: set<string>
     }
     definition group { relation member: user | user with over }
-    definition folder { relation viewer: user }
+    definition folder {
+        relation parent: folder
+        relation viewer: user
+        relation barred: user
+        relation editor: user
+        permission blocked = barred + parent->blocked
+        permission edit = editor + parent->edit
+        permission list = (viewer + edit) - blocked
+        permission suggest = viewer - edit
+    }
     definition doc {
         relation parent: folder
         relation viewer: user | user:* | user with expiration | user with over | user with during | group#member
@@ -66,7 +75,11 @@ const STORIES: &[[&str; 3]] = &[
         "",
     ],
     // A ban stays if a grant has come since.
-    ["doc:a#banned@user:u, doc:a#viewer@user:u, undo 0", "doc:a#banned@user:u doc:a#viewer@user:u", ""],
+    [
+        "doc:a#banned@user:u, doc:a#viewer@user:u, undo 0",
+        "doc:a#banned@user:u doc:a#viewer@user:u",
+        "doc:a#banned@user:u",
+    ],
     [
         "doc:a#banned@user:u, doc:a#viewer@user:v doc:b#viewer@user:u, undo 0",
         "doc:a#viewer@user:v doc:b#viewer@user:u",
@@ -117,14 +130,45 @@ const STORIES: &[[&str; 3]] = &[
         "doc:a#banned@user:u",
     ],
     // A repetition keeps no ban weak, and no undo weakens one that was repeated.
-    ["doc:a#banned@user:u>1, doc:a#banned@user:u>9, doc:a#banned@user:u>9, undo 1", "doc:a#banned@user:u>1", ""],
-    ["doc:a#banned@user:u>9, doc:a#banned@user:u>1, doc:a#banned@user:u>1, undo 1", "doc:a#banned@user:u>1", ""],
+    [
+        "doc:a#banned@user:u>1, doc:a#banned@user:u>9, doc:a#banned@user:u>9, undo 1",
+        "doc:a#banned@user:u>1",
+        "doc:a#banned@user:u",
+    ],
+    [
+        "doc:a#banned@user:u>9, doc:a#banned@user:u>1, doc:a#banned@user:u>1, undo 1",
+        "doc:a#banned@user:u>1",
+        "doc:a#banned@user:u",
+    ],
     [
         "doc:a#banned@user:u/1, doc:a#banned@user:u/9, doc:a#banned@user:u/9, undo 1",
         "doc:a#banned@user:u/9",
         "doc:a#banned@user:u",
     ],
     ["doc:a#viewer@user:u/1, doc:a#viewer@user:u/9, doc:a#viewer@user:u/9, undo 1", "", ""],
+    // What looks like a ban may be a right, so it is named if it stays, or returns against a revocation.
+    ["doc:a#banned@user:u, doc:a#banned@user:u, undo 0", "doc:a#banned@user:u", "doc:a#banned@user:u"],
+    [
+        "doc:a#banned@user:u doc:a#banned@user:v, -doc:a#banned@user:u -doc:a#banned@user:v, -doc:a#banned@user:u, undo 1",
+        "doc:a#banned@user:u doc:a#banned@user:v",
+        "doc:a#banned@user:u",
+    ],
+    // A step towards a ban is no access, but an excluded permission that also grants is.
+    [
+        "folder:f#barred@user:u, -folder:f#barred@user:u, folder:g#parent@folder:f, undo 1",
+        "folder:f#barred@user:u folder:g#parent@folder:f",
+        "",
+    ],
+    [
+        "folder:f#barred@user:u, -folder:f#barred@user:u, -folder:f#barred@user:u, undo 1",
+        "folder:f#barred@user:u",
+        "folder:f#barred@user:u",
+    ],
+    [
+        "folder:f#editor@user:u folder:f#barred@user:u, -folder:f#editor@user:u, folder:g#parent@folder:f, undo 1",
+        "folder:f#barred@user:u folder:g#parent@folder:f",
+        "folder:f#editor@user:u",
+    ],
     // What a later write has changed stays, and is named if it still gives more.
     ["doc:a#viewer@user:u, doc:a#viewer@user:u~, undo 0", "doc:a#viewer@user:u~", "doc:a#viewer@user:u"],
     ["user:u#clearance@int:5, user:u#clearance@int:3, undo 0", "user:u#clearance@int:3", "user:u#clearance@int:3"],
@@ -165,6 +209,19 @@ const STORIES: &[[&str; 3]] = &[
         "doc:a#viewer@user:u",
     ],
     ["doc:a#viewer@user:u, undo 0, undo 1", "doc:a#viewer@user:u", ""],
+    // Also if that undo was repeated, until the write is taken back anew.
+    [
+        "doc:a#viewer@user:u doc:b#viewer@user:u, -doc:a#viewer@user:u, clear doc, undo 2, undo 2, undo 3, undo 1",
+        "",
+        "",
+    ],
+    [
+        "doc:a#viewer@user:u doc:b#viewer@user:u, -doc:a#viewer@user:u, clear doc, undo 2, undo 2, undo 3, undo 2, undo 1",
+        "doc:a#viewer@user:u doc:b#viewer@user:u",
+        "",
+    ],
+    // A repeated undo of a grant stays a revocation.
+    ["doc:a#viewer@user:u, undo 0, undo 0, undo 1, undo 1", "", ""],
     // The cluster's removal of what expired is no later change, but somebody's deletion of it is.
     ["doc:a#banned@user:u, doc:a#banned@user:u~, expire, undo 1", "doc:a#banned@user:u", ""],
     ["doc:a#viewer@user:u, doc:a#viewer@user:u~, -doc:a#viewer@user:u, expire, undo 1", "", ""],
@@ -277,6 +334,19 @@ async fn new_access_can_be_allowed_but_a_revocation_still_holds() {
     let story = "group:g#member@user:u group:g#member@user:v, clear group, \
                  doc:a#viewer@group:g#member -group:g#member@user:v, undo 1";
     World::tell(story, true).await.0.assert_has("doc:a#viewer@group:g#member group:g#member@user:u", story).await;
+}
+
+#[tokio::test]
+async fn a_revocation_outlasts_the_undo_of_another_write_of_its_operation() {
+    let (world, _) = World::tell("doc:a#viewer@user:u doc:b#viewer@user:v", false).await;
+    let wrong = world.write(updates("-doc:a#viewer@user:u")).await;
+    let author = Author { operation: 7, ..Author::default() };
+    world.write_as(author.clone(), updates("-doc:a#viewer@user:u")).await.expect("valid");
+    let other = world.write_as(author, updates("-doc:b#viewer@user:v")).await.expect("valid");
+    for write in [other, wrong] {
+        world.take_back(undo_of(write)).await;
+    }
+    assert_eq!(world.stored().await, ["doc:b#viewer@user:v"]);
 }
 
 #[tokio::test]
