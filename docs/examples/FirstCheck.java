@@ -4,7 +4,7 @@
 //     mvn -q -f tests/peers/java/pom.xml dependency:build-classpath -Dmdep.outputFile=/tmp/classpath
 //     java -cp "$(cat /tmp/classpath)" docs/examples/FirstCheck.java
 //
-// Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
+// Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 
 import static com.authzed.api.v1.CheckPermissionResponse.Permissionship.PERMISSIONSHIP_HAS_PERMISSION;
 
@@ -126,7 +126,8 @@ public class FirstCheck {
 
     public static void main(String[] arguments) {
         Map<String, String> settings = System.getenv();
-        String endpoints = settings.getOrDefault("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
+        String endpoints = settings.getOrDefault("QUORATE_ENDPOINTS",
+                settings.getOrDefault("QUORATE_ENDPOINT", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053"));
         BearerToken key = new BearerToken(settings.getOrDefault("QUORATE_KEY", "quorate-dev"));
         NameResolverRegistry.getDefaultRegistry().register(new NodeList());
         ManagedChannel channel = ManagedChannelBuilder.forTarget("nodes:///" + endpoints)

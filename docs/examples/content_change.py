@@ -14,7 +14,7 @@ Everything that was revoked before the change is part of the state that the zook
     quorate dev --no-example &
     python content_change.py
 
-Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
+Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 """
 
 import os
@@ -39,7 +39,9 @@ from google.protobuf import descriptor_pool, json_format, message_factory
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpcutil import insecure_bearer_token_credentials
 
-ENDPOINTS = os.environ.get("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053").split(",")
+ENDPOINTS = (
+    os.getenv("QUORATE_ENDPOINTS") or os.getenv("QUORATE_ENDPOINT", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
+).split(",")
 KEY = os.environ.get("QUORATE_KEY", "quorate-dev")
 
 SCHEMA = """

@@ -4,7 +4,7 @@
 //	quorate dev --no-example &
 //	go run -mod=mod first_check.go
 //
-// Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
+// Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 package main
 
 import (
@@ -107,7 +107,7 @@ func readable(ctx context.Context, client *authzed.Client, ids []string, subject
 func run() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	endpoints := setting("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
+	endpoints := setting("QUORATE_ENDPOINTS", setting("QUORATE_ENDPOINT", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053"))
 	client, err := connect(strings.Split(endpoints, ","), setting("QUORATE_KEY", "quorate-dev"))
 	if err != nil {
 		return err

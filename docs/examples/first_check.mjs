@@ -4,13 +4,14 @@
 //     quorate dev --no-example &
 //     node first_check.mjs
 //
-// Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
+// Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 
 import { randomUUID } from 'node:crypto';
 import { v1 } from '@authzed/authzed-node';
 import { Metadata } from '@grpc/grpc-js';
 
-const endpoints = process.env.QUORATE_ENDPOINTS ?? '127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053';
+const endpoints =
+  process.env.QUORATE_ENDPOINTS ?? process.env.QUORATE_ENDPOINT ?? '127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053';
 const key = process.env.QUORATE_KEY ?? 'quorate-dev';
 
 const schema = `

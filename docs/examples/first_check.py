@@ -4,7 +4,7 @@
     quorate dev --no-example &
     python first_check.py
 
-Environment: QUORATE_ENDPOINTS (addresses of nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
+Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 """
 
 import os
@@ -28,7 +28,7 @@ from authzed.api.v1 import (
 from authzed.api.v1.permission_service_pb2 import LOOKUP_PERMISSIONSHIP_HAS_PERMISSION
 from grpcutil import insecure_bearer_token_credentials
 
-ENDPOINTS = os.environ.get("QUORATE_ENDPOINTS", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
+ENDPOINTS = os.getenv("QUORATE_ENDPOINTS") or os.getenv("QUORATE_ENDPOINT", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
 KEY = os.environ.get("QUORATE_KEY", "quorate-dev")
 
 SCHEMA = """

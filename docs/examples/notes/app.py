@@ -96,6 +96,8 @@ class Notes:
         except grpc.RpcError as error:
             # An error never allows anything.
             status, answer = STATUS_OF_ERROR.get(error.code(), 503), {"error": error.details()}
+            if status == 503:
+                answer["hint"] = "see `quorate cluster status`"
         start(f"{status} {HTTPStatus(status).phrase}", [("Content-Type", "application/json")])
         return [json.dumps(answer).encode() + b"\n"]
 

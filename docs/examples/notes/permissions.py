@@ -12,8 +12,9 @@ from grpcutil import insecure_bearer_token_credentials
 RETRY = {"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
          "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}
 FAILOVER = {"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [{"name": [{}], "retryPolicy": RETRY}]}
+TIMEOUT_SECONDS = 10
 # An awaited write waits 10.5 seconds for a node that is down.
-TIMEOUT_SECONDS = 20
+AWAIT_SECONDS = 20
 
 Relationship = tuple[str, str, str]  # resource, relation, subject
 
@@ -75,7 +76,7 @@ class Permissions:
         """Deletes the relationships, and waits. True if no node or edge can allow anything by them any more."""
         request = v1.WriteRelationshipsRequest(updates=[update("OPERATION_DELETE", *one) for one in relationships])
         metadata = [*self.once(), ("quorate-await", "enforced")]
-        _, call = self.client.WriteRelationships.with_call(request, metadata=metadata, timeout=TIMEOUT_SECONDS)
+        _, call = self.client.WriteRelationships.with_call(request, metadata=metadata, timeout=AWAIT_SECONDS)
         return ("quorate-enforced", "true") in call.initial_metadata()
 
     def forget(self, resource: str) -> None:

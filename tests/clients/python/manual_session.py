@@ -19,8 +19,8 @@ ROOT = Path(__file__).resolve().parents[3]
 NOTES = ROOT / "docs/examples/notes"
 PROGRAM = Path(sys.argv[1]).resolve()
 BASE_PORT = int(os.environ["QUORATE_BASE_PORT"])
-# Building and installing, which have been done already.
-SKIPPED = ("make ", "export PATH=", "python3 -m venv ")
+# Building, installing and choosing a port, which have been done already.
+SKIPPED = ("make ", "export PATH=", "export PORT=", "python3 -m venv ")
 END = "end of the command, status "
 
 
