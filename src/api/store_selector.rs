@@ -106,11 +106,6 @@ impl StoreSelector {
         Self { named: if self.is_admitted { Ok(Some(store)) } else { self.named }, read_store: None, ..self }
     }
 
-    /// The store that the metadata names.
-    pub(crate) fn in_metadata(&self) -> Result<Option<StoreRef>, Error> {
-        self.named.clone()
-    }
-
     /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
     pub(crate) async fn reach(self, services: &Services, call: Call) -> Result<Call, Status> {
         let call = Call { version: self.version.clone().map_err(to_status)?, ..call };

@@ -99,13 +99,11 @@ impl StreamEnd {
     /// Whether the cluster has said that the key, the store or the permissions of this edge are gone. Other refusals may be
     /// those of an overloaded node, or of a proxy.
     fn is_rejection(&self) -> bool {
-        const REASONS: [&str; 3] = ["PERMISSION_DENIED", "SCOPE_MISSING", "UNKNOWN_STORE"];
+        const REASONS: [&str; 4] = ["PERMISSION_DENIED", "SCOPE_MISSING", "UNAUTHENTICATED", "UNKNOWN_STORE"];
         let Self::ByNode(status) = self else { return false };
         let ErrorInfo { reason, metadata } = ErrorInfo::from_status(status);
-        // A stream that ends with its key has no details.
-        status.code() == Code::Unauthenticated
-            || REASONS.contains(&reason.as_str())
-            || metadata.contains_key("definition_name")
+        // A code alone may be a proxy's. A stream that ends with its key has no reason either, but the next attempt gets one.
+        REASONS.contains(&reason.as_str()) || metadata.contains_key("definition_name")
     }
 
     /// The obstacle that this failure means for answers, if any.
@@ -563,5 +561,20 @@ impl Upstream {
         }
         self.is_replaced = false;
         shared.changed.send_replace(index);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_401_of_a_proxy_is_no_rejection() {
+        assert!(!StreamEnd::ByNode(Status::unauthenticated("mapped from HTTP status code 401")).is_rejection());
+    }
+
+    #[test]
+    fn the_401_of_a_proxy_is_no_rejection() {
+        assert!(!StreamEnd::ByNode(Status::unauthenticated("mapped from HTTP status code 401")).is_rejection());
     }
 }

@@ -21,8 +21,6 @@ use tonic::{Request, Response, Status};
 use super::error_codes::{from_error, refuse};
 use super::validation::Validate;
 use crate::authzed::cluster_call;
-use crate::call_info::CallInfo;
-use crate::methods::Property;
 use crate::store_selector::StoreSelector;
 
 /// In a request: the earliest state for the answer. In an answer: the state it was made from, or the first state with
@@ -99,21 +97,13 @@ pub(super) async fn reach<M: Validate + StoreScoped>(
 ) -> Result<(Call, M), Status> {
     request.get_ref().check()?;
     let ulid = store_ulid(request.get_ref())?;
-    let asked = StoreSelector::from_request(request.metadata(), request.extensions());
-    // A client that works in one store may still describe the others.
-    let method = request.extensions().get::<CallInfo>().and_then(|called| called.method);
-    let describes = method.is_some_and(|method| method.has(Property::NoSchema));
-    let in_metadata = if describes { None } else { asked.in_metadata().map_err(from_error)? };
-    let asked = asked.about(StoreRef::Ulid(ulid));
+    // The message names the store, whatever `quorate-store` says: clients send that with all their calls.
+    let asked = StoreSelector::from_request(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
     let call = cluster_call(services, &request);
     let found = asked.find(services, call).await.map_err(|error| match error.code {
         ErrorCode::UnknownStore => no_store(),
         _ => from_error(error),
     })?;
-    if let Some(other) = in_metadata.filter(|named| !found.is_called(named)) {
-        let message = format!("quorate-store names {other}, but the request is about store {ulid}; omit it");
-        return Err(refuse(wire::ErrorCode::ValidationError, message));
-    }
     match found.language {
         Language::Openfga => Ok((Call { store: found.id, language: found.language, ..call }, request.into_inner())),
         Language::Spicedb => {

@@ -108,8 +108,8 @@ async fn a_request_of_openfga_names_one_store_and_a_new_store_is_enforced_at_onc
         with(openfga::ReadRequest { store_id: ids[0].clone(), ..Default::default() }, "quorate-store", named)
     };
     client.read(read(&ids[0])).await.expect("both name the same store");
-    let refused = client.read(read(&ids[1])).await.expect_err("two stores");
-    assert!(refused.message().starts_with("quorate-store names"), "{refused:?}");
+    let answer = client.read(read(&ids[1])).await.expect("the message decides");
+    assert_eq!(answer.metadata().get("openfga-store-id").expect("every answer names its store"), &ids[0]);
     let get = with(openfga::GetStoreRequest { store_id: ids[0].clone() }, "quorate-store", &ids[1]);
     assert_eq!(client.get_store(get).await.expect("it only describes").into_inner().name, "one");
 }

@@ -138,11 +138,7 @@ impl NodeConnection {
         A: Message + Default + Send + 'static,
     {
         self.ready().await?;
-        let mut request = self.metadata.request(operation.body.clone());
-        // Its message names a store of its own.
-        if operation.call == Call::OpenfgaCheck {
-            request.metadata_mut().remove("quorate-store");
-        }
+        let request = self.metadata.request(operation.body.clone());
         self.grpc.unary(request, path(operation.call), BytesCodec::<A>::new()).await
     }
 
