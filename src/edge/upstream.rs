@@ -572,9 +572,4 @@ mod tests {
     fn the_401_of_a_proxy_is_no_rejection() {
         assert!(!StreamEnd::ByNode(Status::unauthenticated("mapped from HTTP status code 401")).is_rejection());
     }
-
-    #[test]
-    fn the_401_of_a_proxy_is_no_rejection() {
-        assert!(!StreamEnd::ByNode(Status::unauthenticated("mapped from HTTP status code 401")).is_rejection());
-    }
 }
