@@ -388,6 +388,6 @@ fn every_published_configuration_is_of_a_tested_gateway() {
     assert_eq!(found.collect::<BTreeSet<_>>(), known, "what gateway is this for? It needs a `Kind`, and so the tests");
     let page = include_str!("../../../docs/integrate/gateways.md");
     for file in ALL.iter().flat_map(|kind| kind.files()) {
-        assert!(page.contains(&format!("(examples/gateways/{file})")), "the page does not mention {file}");
+        assert!(page.contains(&format!("(../examples/gateways/{file})")), "the page does not mention {file}");
     }
 }
